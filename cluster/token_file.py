@@ -6,12 +6,14 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
+from fencepost.text import NotText, decode_text
 
 MIN_TOKEN_BYTES: Final = 16
 MAX_TOKEN_BYTES: Final = 4096
 MAX_TOKENS: Final = 2
 LONGEST_SUFFIX: Final = 8
 """Longest plausible file extension. A name without one may be a token pasted in place of a path."""
+_MAX_FILE_BYTES: Final = 4 * MAX_TOKENS * MAX_TOKEN_BYTES  # more than any valid file, also in UTF-16
 _PRINTABLE: Final = frozenset(range(0x21, 0x7F))
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
@@ -32,7 +34,7 @@ def load_tokens(path: Path) -> tuple[bytes, ...]:
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)), "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
-            content = file.read(2 * (MAX_TOKEN_BYTES + 2) + 1)
+            content = file.read(_MAX_FILE_BYTES)
     except OSError as error:
         if _may_be_token(path):
             folder = next(each for each in path.parents if os.path.isdir(each))  # noqa: PTH112 - unlike Path, accepts overlong names
@@ -45,7 +47,11 @@ def load_tokens(path: Path) -> tuple[bytes, ...]:
         ) from None
     if mode & _OTHERS and os.name == "posix":
         raise Unfit(f"{source} is accessible to other users (mode {mode:04o}); run: chmod 600 {path}")
-    tokens = tuple(line.removesuffix(b"\r") for line in content.removesuffix(b"\n").split(b"\n"))
+    try:
+        lines = decode_text(content).removesuffix("\n").split("\n")
+    except NotText as error:
+        raise Unfit(f"{source}: {error}") from None
+    tokens = tuple(line.removesuffix("\r").encode() for line in lines)
     for token in tokens:
         check_token(token, source)
     if len(tokens) > MAX_TOKENS:

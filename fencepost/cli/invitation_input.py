@@ -1,6 +1,5 @@
-"""Reads an invitation from a pipe, a file or a terminal, in whichever encoding and line wrapping it arrives."""
+"""Reads an invitation from a pipe, a file or a terminal, however its lines are wrapped."""
 
-import codecs
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -9,6 +8,7 @@ from typing import BinaryIO
 from fencepost.cli.stdio import write_stderr
 from fencepost.config.invitation import MAX_CHARS, IncompleteInvitation, Invitation
 from fencepost.errors import InputError
+from fencepost.text import NotText, decode_text
 
 if sys.platform != "win32":  # there, this module is imported only to print help
     import termios
@@ -20,18 +20,20 @@ def read_invitation() -> Invitation:
         return Invitation.decode("")
     try:
         if not sys.stdin.isatty():
-            return Invitation.decode(_decode_text(sys.stdin.buffer.read(MAX_CHARS)))
+            return Invitation.decode(decode_text(sys.stdin.buffer.read(MAX_CHARS)))
         with _hidden_input(sys.stdin.fileno()):
             write_stderr("Paste the invitation (input is hidden):")
             return _read_pasted_lines(sys.stdin.buffer)
     except (OSError, termios.error) as error:
         raise InputError(f"cannot read the invitation from standard input: {error.args[-1]}") from error
+    except NotText as error:
+        raise InputError(f"the invitation on standard input: {error}") from error
 
 
 def _read_pasted_lines(terminal: BinaryIO) -> Invitation:
     """Read lines until they form an invitation; an empty line or Ctrl-D ends the input."""
     text = ""
-    while len(text) < MAX_CHARS and (line := _decode_text(terminal.readline(MAX_CHARS))).strip():
+    while len(text) < MAX_CHARS and (line := decode_text(terminal.readline(MAX_CHARS))).strip():
         is_first, text = not text, text + line
         with suppress(IncompleteInvitation):
             return Invitation.decode(text)
@@ -40,16 +42,6 @@ def _read_pasted_lines(terminal: BinaryIO) -> Invitation:
     if not text:
         raise InputError("no invitation was entered")
     return Invitation.decode(text)
-
-
-def _decode_text(data: bytes) -> str:
-    """Decode UTF-16, as PowerShell writes it, or UTF-8; otherwise Latin-1. The invitation itself is ASCII."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", "replace")
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data.decode("latin-1")
 
 
 @contextmanager

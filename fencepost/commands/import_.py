@@ -48,7 +48,11 @@ def register(commands: Commands) -> None:
         "--pods", action="store_true", help="run CronJobs as Kubernetes pods, keeping their whole pod template"
     )
     command.add_argument("--instance", metavar="NAME", action="append", help="instance of a template timer; repeatable")
-    command.add_argument("--encoding", metavar="NAME", help="encoding of the input, such as latin-1 (default: UTF-8)")
+    command.add_argument(
+        "--encoding",
+        metavar="NAME",
+        help="encoding of input without a byte order mark, such as cp1252 (default: UTF-8)",
+    )
     command.add_argument(
         "--shadow", action="store_true", help="set shadow = true: record occurrences without launching them"
     )

@@ -85,7 +85,8 @@ def load_client(source: ClientSource) -> ClientConfig:
 
 def client_context(ca: Path) -> ssl.SSLContext:
     """Return a TLS context that trusts only the CAs in a PEM file; raise `Unfit` if it has none."""
-    return _trust_only(read_pem(ca).decode("ascii", "ignore"), str(ca))
+    pem = read_pem(ca).decode("ascii", "ignore")  # `ssl` takes only ASCII, and a bundle's comments may have more
+    return _trust_only(pem, str(ca))
 
 
 def _trust_only(pem: str, source: str) -> ssl.SSLContext:

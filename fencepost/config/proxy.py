@@ -53,7 +53,7 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
 def _read_userinfo(file: TomlFile, path: Path) -> str:
     """Read a private file and return its `USER:PASSWORD@`, percent-encoded for a URL. Raises InputError."""
     try:
-        text = read_secret(path).removeprefix("\ufeff").strip()
+        text = read_secret(path).strip()
     except (Refused, ValueError) as error:
         raise file.error_at(("proxy", "credential"), f"proxy.credential: {error}") from None
     if re.fullmatch(r"[!-~]+:[ -~]*", text) is None:

@@ -1,6 +1,5 @@
 """Finds a worker or client secret: in an environment variable, or in the file that another variable names."""
 
-import codecs
 import os
 import stat
 from collections.abc import Mapping
@@ -10,6 +9,7 @@ from typing import TypeVar
 
 from fencepost.config.secret import MAX_BYTES, Secret, refuse_secret_as
 from fencepost.errors import InputError
+from fencepost.text import NotText, decode_text
 from fencepost.worker.withheld_secrets import WITHHELD
 
 S = TypeVar("S", bound=Secret)
@@ -58,7 +58,7 @@ def process_variables() -> dict[str, str]:
 
 
 def _read_file(path: Path, source: str) -> str:
-    """Read UTF-8, or UTF-16 as PowerShell writes it.
+    """Return the text of a secret's file, unless all users can access it.
 
     Container platforms mount secrets read-only, and readable by a group or by all. Elsewhere, all is too many.
     """
@@ -72,12 +72,8 @@ def _read_file(path: Path, source: str) -> str:
                 if is_public and not os.fstatvfs(file.fileno()).f_flag & os.ST_RDONLY:
                     mode = stat.S_IMODE(status.st_mode)
                     raise InputError(f"{source} is accessible to all users (mode {mode:04o}); run: chmod o= {path}")
-            content = file.read(MAX_BYTES)
+            return decode_text(file.read(MAX_BYTES))
     except OSError as error:
         raise InputError(f"{source} cannot be read: {error.strerror}") from None
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16", "replace")
-    try:
-        return content.decode()
-    except UnicodeDecodeError:
-        return content.decode("latin-1")
+    except NotText as error:
+        raise InputError(f"{source}: {error}") from error

@@ -15,6 +15,7 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.manual import cite
+from fencepost.text import NotText, decode_text
 
 OWN_ENCRYPTION: Final = "I have my own encryption"
 InsecureNetwork = Literal["I have my own encryption"]
@@ -69,10 +70,10 @@ class WorkerTls:
 
 
 def read_pem(path: Path, *, secret: bool = False) -> bytes:
-    """Read a PEM file. Pass `secret` if it contains a private key.
+    """Return a PEM file in UTF-8, without a byte order mark. Pass `secret` if it contains a private key.
 
     Raises:
-        Unfit: it is unreadable, or secret and accessible to other users. The message includes no contents.
+        Unfit: it is unreadable, not text, or secret and accessible to other users. The message includes no contents.
     """
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)), "rb") as file:
@@ -82,7 +83,10 @@ def read_pem(path: Path, *, secret: bool = False) -> bytes:
         raise Unfit(f"{path} cannot be read ({error.strerror}); copy it from where `fencepost init` ran") from None
     if secret and mode & _OTHERS and os.name == "posix":
         raise Unfit(f"{path} is open to other users (mode {mode:04o}); run: chmod 600 {path}")
-    return content
+    try:
+        return decode_text(content).encode()
+    except NotText as error:
+        raise Unfit(f"{path} is not a PEM file: {error}") from None
 
 
 def require_https(file: TomlFile, urls: Mapping[Keys, str]) -> None:

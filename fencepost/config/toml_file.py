@@ -1,6 +1,5 @@
 """Reads a TOML file into typed records, with errors that give the file, line, key and fix."""
 
-import codecs
 import tomllib
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
@@ -14,6 +13,7 @@ from fencepost.config import toml_lines, toml_syntax, toml_types
 from fencepost.config.toml_lines import Keys, LineIndex
 from fencepost.config.toml_types import TypeContext
 from fencepost.errors import InputError
+from fencepost.text import NotText, decode_text
 
 MAX_BYTES: Final = 1 << 20  # the size limit of an apply request
 NAME_FORM: Final = toml_types.NAME_FORM
@@ -55,11 +55,10 @@ class TomlFile:
         if len(raw) > MAX_BYTES:
             raise InputError(f"{path}: longer than {MAX_BYTES} bytes; split the file")
         try:
-            text = raw.decode("utf-16" if raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8")
-        except UnicodeDecodeError as error:
-            line = raw.count(b"\n", 0, error.start) + 1
-            raise TomlError(path, line, "not UTF-8 text; save the file as UTF-8") from error
-        return cls.parse(path, text.removeprefix("\N{BYTE ORDER MARK}"))
+            text = decode_text(raw)
+        except NotText as error:
+            raise TomlError(path, error.line, str(error)) from error
+        return cls.parse(path, text)
 
     @classmethod
     def parse(cls, path: Path, text: str) -> Self:

@@ -12,6 +12,7 @@ from fencepost.config.files import NodeConfig
 from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import InputError
+from fencepost.text import NotText, decode_text
 
 CLIENT_FILES: Final = ("operator.toml", "recovery.toml")
 CONSOLE_FILE: Final = "console.toml"
@@ -116,10 +117,16 @@ def _console_text(template: TomlFile) -> str:
 
 
 def _read_all(folder: Path, names: Iterable[str]) -> dict[str, str]:
+    return {name: _read_text(folder / name) for name in names}
+
+
+def _read_text(path: Path) -> str:
     try:
-        return {name: (folder / name).read_text("utf-8", "replace") for name in names}
+        return decode_text(path.read_bytes())
     except OSError as error:
-        raise InputError(f"{error.filename}: cannot be read: {error.strerror}") from error
+        raise InputError(f"{path}: cannot be read: {error.strerror}") from error
+    except NotText as error:
+        raise InputError(f"{path}: {error}") from error
 
 
 def is_inside(name: str) -> bool:

@@ -6,6 +6,7 @@ import stat
 from pathlib import Path
 from typing import Final
 
+from fencepost.text import NotText, decode_text
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.protocol import NAME_PATTERN, SecretName, Value
 
@@ -50,10 +51,12 @@ def read_secret(path: Path) -> str:
         ) from None
     if mode & _OTHERS:
         raise Refused(f"the secret {path} is open to other users (mode {mode:04o}): run chmod 600 {path}")
+    if len(content) > MAX_SECRET_BYTES:
+        raise Refused(f"the secret {path} is longer than {MAX_SECRET_BYTES} bytes: shorten it")
     try:
-        text = content.removesuffix(b"\n").removesuffix(b"\r").decode()
-    except UnicodeDecodeError:
-        text = ""
-    if not text or "\0" in text or len(content) > MAX_SECRET_BYTES:
-        raise Refused(f"the secret {path} is empty, not UTF-8 text, or longer than {MAX_SECRET_BYTES} bytes")
+        text = decode_text(content).removesuffix("\n").removesuffix("\r")
+    except NotText as fault:
+        raise Refused(f"the secret {path}: {fault}") from None
+    if not text:
+        raise Refused(f"the secret {path} is empty: write its value into it")
     return text

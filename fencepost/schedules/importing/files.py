@@ -6,9 +6,9 @@ from pathlib import Path
 
 from fencepost.errors import Failure, InputError
 from fencepost.schedules.importing import unit_names
-from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Source
 from fencepost.schedules.importing.limits import MAX_INPUT_BYTES, check_limit
+from fencepost.text import NotText, decode_text
 
 STDIN = Path("-")
 
@@ -18,11 +18,12 @@ def read_source(path: Path, *, system: bool = False, encoding: str | None = None
 
     Args:
         system: a directory without timers contains system crontabs.
+        encoding: of the files that have no byte order mark; None for UTF-8.
 
     Raises:
         InputError: the input is unreadable, too large, or a directory of unknown content.
     """
-    reader = _Reader(encoding)
+    reader = _Reader(encoding or "UTF-8")
     try:
         if path.suffix == ".timer" and (path.exists() or path.with_name(unit_names.template_of(path.name)).exists()):
             return _read_units(path.absolute().parent, [path.name], reader)
@@ -63,12 +64,16 @@ def write_into(folder: Path, texts: Sequence[str]) -> None:
 class _Reader:
     """Reads files against one shared size limit."""
 
-    def __init__(self, encoding: str | None) -> None:
-        """Start the count of bytes read at 0. An `encoding` of None is detected for each file."""
+    def __init__(self, encoding: str) -> None:
+        """Raise InputError unless Python has a text encoding of that name."""
+        try:
+            "".encode(encoding)
+        except (LookupError, UnicodeError) as error:
+            raise InputError(f"unknown --encoding {encoding!r}; examples: latin-1, cp1251, shift_jis") from error
         self._encoding, self._total = encoding, 0
 
     def read(self, path: Path) -> str:
-        """Read and decode a file or standard input, counting its bytes toward the limit for the whole import."""
+        """Return a file or standard input with Unix line endings. Its bytes count toward the whole import's limit."""
         if path == STDIN:
             raw = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
         else:
@@ -77,9 +82,14 @@ class _Reader:
         self._total += len(raw)
         try:
             check_limit(self._total, MAX_INPUT_BYTES, "bytes")
-            return decode(raw, self._encoding)
-        except InputError as error:
+            text = decode_text(raw, self._encoding)
+        except NotText as error:
+            advice = "or name its encoding, as in --encoding cp1252 or --encoding utf-16-le"
+            raise InputError(f"{path}:{error.line}: {error}, {advice}") from error
+        except (InputError, UnicodeError) as error:  # a few codecs, such as punycode, report no position
             raise InputError(f"{path}: {error}") from error
+        text = text.replace("\r\r\n", "\n").replace("\r\n", "\n")
+        return text if "\n" in text else text.replace("\r", "\n")
 
 
 def _timer_files(folder: Path) -> Iterator[Path]:

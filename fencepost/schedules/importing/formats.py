@@ -40,8 +40,6 @@ def schedule_files(source: Source, source_format: Format | None, defaults: Defau
     """
     text = "\n".join(source.files.values())
     check_limit(text.count("\n"), MAX_LINES, "lines")
-    if "\0" in text:
-        raise InputError("not a text file: it contains NUL bytes; for UTF-16, pass --encoding utf-16-le")
     source_format = source_format or ("systemd" if source.timers else _detect_format(text))
     if source_format == "kubernetes":
         defaults = replace(defaults, host_timezone=None)  # the controller runs on another host

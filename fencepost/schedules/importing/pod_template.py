@@ -8,7 +8,6 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from fencepost.schedules.importing.encoding import guess_legacy_bytes
 from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.worker.protocol.pod_rules import probe_warning
 from fencepost.worker.protocol.targets import PodTarget
@@ -59,7 +58,7 @@ def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int 
         parsed = msgspec.convert(template, _Template)
     except (msgspec.ValidationError, UnicodeEncodeError) as error:
         raise Untranslatable(f"invalid pod template: {error}") from error
-    copy = _toml_copy(template, "template", review)
+    copy = _toml_copy(template, "template")
     spec, metadata = copy["spec"], copy.get("metadata", {})
     labels, annotations = metadata.pop("labels", {}), metadata.pop("annotations", {})
     for key, value in metadata.items():
@@ -98,27 +97,19 @@ def _check_images(spec: _Spec, review: Review) -> None:
             review.block(f"container {container.name} has the invalid image {container.image!r}; fill it in")
 
 
-def _toml_copy(value: object, path: str, review: Review) -> Any:  # noqa: ANN401 - it has the shape of `value`
+def _toml_copy(value: object, path: str) -> Any:  # noqa: ANN401 - it has the shape of `value`
     """Copy a YAML value without null fields, which Kubernetes treats as absent.
-
-    Text that is not UTF-8 flags the job for review.
 
     Raises:
         Untranslatable: part of the value at `path` cannot be expressed in both JSON and TOML.
     """
     match value:
         case dict() if all(isinstance(key, str) for key in value):
-            return {
-                _toml_copy(key, path, review): _toml_copy(each, f"{path}.{key}", review)
-                for key, each in value.items()
-                if each is not None
-            }
+            return {key: _toml_copy(each, f"{path}.{key}") for key, each in value.items() if each is not None}
         case list():
-            return [_toml_copy(each, f"{path}[{index}]", review) for index, each in enumerate(value)]
+            return [_toml_copy(each, f"{path}[{index}]") for index, each in enumerate(value)]
         case str():
-            if (guessed := guess_legacy_bytes(value)) != value:
-                review.block(f"{path} is not UTF-8 and is shown as Windows-1252; import again with --encoding")
-            return guessed
+            return value
         case int() if abs(value) < 1 << 63:
             return value
         case float() if math.isfinite(value):

@@ -9,7 +9,6 @@ import shlex
 from typing import Final
 
 from fencepost.schedules.importing import unit_names
-from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.schedules.importing.unit_files import Unit
 
@@ -91,13 +90,16 @@ def split_variable(value: str) -> list[str]:
 
 
 def _unescape(text: str) -> str:
-    """Decode the C-style backslash escapes of a unit file."""
+    """Decode the C-style backslash escapes of a unit file. Raises `Untranslatable` unless they form UTF-8."""
 
     def decode_escape(match: re.Match[str]) -> str:
         """Decode one character escape, or a sequence of byte escapes; leave a Unicode escape of NUL as written."""
         code = match[1]
         if code is None:
-            return decode(bytes(map(_code_point, match[0].split("\\")[1:])))
+            try:
+                return bytes(map(_code_point, match[0].split("\\")[1:])).decode()
+            except UnicodeDecodeError:
+                raise Untranslatable("a \\x or octal escape is not UTF-8; write the character itself") from None
         if len(code) == 1:
             return _LETTERS.get(code, code)
         return chr(_code_point(code)) if _code_point(code) else match[0]

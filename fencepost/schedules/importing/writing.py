@@ -4,7 +4,7 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final
 
@@ -20,7 +20,6 @@ from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.file_text import entry_text
-from fencepost.schedules.importing.encoding import guess_legacy_bytes
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
 from fencepost.schedules.importing.placeholders import review_placeholders
@@ -74,7 +73,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
         if isinstance(job, Rejected):
             text = _comment(job.origin, f"Not imported: {job.reason}")
         else:
-            text = _render_job(_review_encoding(job), names, now_ms, defaults)
+            text = _render_job(job, names, now_ms, defaults)
             is_active = not job.review.blockers
             active, noted = active + is_active, noted + bool(is_active and job.review.notes)
         size = len(text.encode()) + 2
@@ -121,33 +120,6 @@ def _note_repeats(jobs: Iterable[Job | Rejected]) -> None:
                 f"repeats {first_origins[definition].strip()}; both run, so remove one if that is a mistake"
             )
         first_origins.setdefault(definition, job.origin)
-
-
-def _review_encoding(job: Job) -> Job:
-    """Flag for review a job whose command is not UTF-8, as conversion changes paths.
-
-    Returns it decoded as Windows-1252.
-    """
-    command = job.schedule.command
-    if command is None:  # pod templates are checked as they are translated
-        return job
-    guessed = msgspec.structs.replace(
-        command,
-        argv=tuple(map(guess_legacy_bytes, command.argv)),
-        env={
-            guess_legacy_bytes(name): guess_legacy_bytes(value) if isinstance(value, str) else value
-            for name, value in command.env.items()
-        },
-        cwd=command.cwd and guess_legacy_bytes(command.cwd),
-        user=command.user and guess_legacy_bytes(command.user),
-    )
-    if guessed == command:
-        return job
-    job.review.block(
-        "the command is not UTF-8 and is shown as Windows-1252; check that its file names exist in UTF-8, "
-        "or import again with --encoding"
-    )
-    return replace(job, schedule=msgspec.structs.replace(job.schedule, command=guessed))
 
 
 def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> str:
@@ -202,8 +174,7 @@ def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
 def _comment(*lines: str) -> str:
     """Return distinct lines as TOML comments, without characters that could end one or control a terminal."""
     return "\n".join(
-        "# " + "".join(each if each.isprintable() else " " for each in guess_legacy_bytes(line)).strip()
-        for line in dict.fromkeys(lines)
+        "# " + "".join(each if each.isprintable() else " " for each in line).strip() for line in dict.fromkeys(lines)
     )
 
 

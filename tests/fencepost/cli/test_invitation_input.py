@@ -30,21 +30,14 @@ def type_in(monkeypatch):
         assert termios.tcgetattr(stdin)[3] & termios.ECHO
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "latin-1"])
-def test_any_common_encoding_is_read(monkeypatch, encoding):
-    pipe(monkeypatch, f"{WRAPPED}\r\n".encode(encoding))
+@pytest.mark.parametrize("text", [f"{WRAPPED}\r\n", f"\N{NO-BREAK SPACE}{LINE}"])
+def test_line_breaks_and_a_no_break_space_are_ignored(monkeypatch, text):
+    pipe(monkeypatch, text.encode())
     assert read_invitation() == INVITATION
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
-def test_a_no_break_space_is_ignored(monkeypatch, encoding):
-    pipe(monkeypatch, f"\N{NO-BREAK SPACE}{LINE}".encode(encoding))
-    assert read_invitation() == INVITATION
-
-
-@pytest.mark.parametrize("data", [b"\xff\xfe\x00", "Grüße".encode("latin-1"), bytes(range(256))])
-def test_other_bytes_are_an_input_error(monkeypatch, data):
-    pipe(monkeypatch, data)
+def test_other_text_is_an_input_error(monkeypatch):
+    pipe(monkeypatch, "Grüße".encode())
     with pytest.raises(InputError, match="must begin with"):
         read_invitation()
 

@@ -57,7 +57,7 @@ def test_a_secret_alone_configures_instances(tmp_path):
         f"{SECRET}\r\n".encode("utf-16"),
         "\n  ".join(textwrap.wrap(SECRET, 40)).encode(),
         f'# für shop\nexport {WORKER}="{SECRET}"  # production\n'.encode(),
-        f"{SECRET}\xa0".encode("latin-1"),
+        f"{SECRET}\xa0".encode(),
     ],
 )
 def test_a_file_may_come_from_any_editor(tmp_path, content):

@@ -262,13 +262,10 @@ def test_counts_are_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.parametrize("form", TEXTS)
-def test_legacy_bytes_matter_only_in_commands(tmp_path, capsys, form):
+def test_another_encoding_must_be_named(tmp_path, capsys, form):
     file = tmp_path / "file"
-    comment = "" if form == "dkron" else "# café\n"
-    file.write_text(comment + TEXTS[form], encoding="latin-1")
-    written(tmp_path, capsys, str(file))
-    file.write_text(TEXTS[form].replace("--quiet", "/café"), encoding="latin-1")
-    assert run_import(tmp_path, read_source(file)).draft()["command"]["argv"][-1].endswith("/café")
     file.write_text(TEXTS[form].replace("--quiet", "/файл"), encoding="koi8-r")
+    assert main(["import", str(file)]) == 2
+    assert "name its encoding, as in --encoding" in capsys.readouterr().err
     assert '/файл"]' in written(tmp_path, capsys, str(file), "--encoding", "koi8-r")
     assert [main(["import", str(file), "--encoding", each]) for each in ("ascii", "hex", "none")] == [2, 2, 2]

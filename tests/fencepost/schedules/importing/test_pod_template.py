@@ -4,7 +4,6 @@ import pytest
 
 from fencepost.errors import InputError
 from fencepost.main import main
-from fencepost.schedules.importing.encoding import decode
 from fencepost.schedules.importing.job import Defaults
 from fencepost.worker.protocol.targets import PodTarget
 from tests.support.imported import run_import
@@ -112,7 +111,6 @@ def test_a_named_service_account_is_kept(tmp_path, key):
             """env: [{name: J, valueFrom: {fieldRef: {fieldPath: "metadata.labels['job-name']"}}}]""",
             "job-name, which",
         ),
-        ("$$", decode(b"caf\xe9"), "args[1] is not UTF-8"),
         ("name: dump}", "name: null}", "metadata.labels"),
         ("volumes: [", "volumes: [null, ", "volumes[0] is empty"),
         ("cpu: 0.5", "on: 1", "limits is empty or has an invalid key"),

@@ -202,6 +202,14 @@ def test_service_without_a_command(tmp_path: Path, line: str) -> None:
     assert "# backup.timer\n# Not imported: " in found.text
 
 
+def test_escaped_bytes_must_be_utf_8(tmp_path: Path) -> None:
+    found = timer(tmp_path, "OnCalendar=daily", "[Service]\nExecStart=/bin/a caf\\xc3\\xa9\n")
+    assert '"café"' in found.text
+    found = timer(tmp_path, "OnCalendar=daily", "[Service]\nExecStart=/bin/a caf\\xe9\n")
+    assert not found.schedules
+    assert "escape is not UTF-8" in found.text
+
+
 def test_missing_service(tmp_path: Path) -> None:
     text = "# /etc/systemd/system/a.timer\n[Timer]\nOnCalendar=daily\nUnit=b.service\n"
     assert "systemctl cat a.timer b.service" in run_import(tmp_path, text).comments()
