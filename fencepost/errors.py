@@ -28,9 +28,6 @@ class InputError(Exception):
         return (str(self),)
 
 
-Mistake = InputError  # release 0.1.0 documents that `fencepost.serving` raises it under this name
-
-
 class InputErrors(InputError):
     """Several errors in one file, reported together so that all can be fixed at once."""
 

@@ -98,10 +98,6 @@ def format_timestamp(ms: int) -> str:
     return f"{text}.{rest_ms:03d}000Z" if rest_ms else f"{text}Z"
 
 
-instant_text: Final = format_timestamp
-"""The name that the manual of an earlier release used."""
-
-
 def idempotency_key(schedule_id: str, occurrence: str) -> str:
     """Return the receiver's deduplication key, stable across attempts, workers, epochs and generations."""
     return hashlib.sha256(f"{schedule_id}{occurrence}".encode()).hexdigest()

@@ -7,7 +7,6 @@ from types import MappingProxyType
 from typing import Any, Final, NoReturn, TypeAlias
 
 from fencepost.config.nearest import quoted, suggestion
-from fencepost.deprecated import ABBREVIATIONS
 from fencepost.errors import InputError
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
@@ -75,12 +74,6 @@ class Parser(argparse.ArgumentParser):
             synonym = SYNONYMS.get(word)
             hint = f"did you mean {quoted(synonym)}?" if synonym in known else suggestion(word, known)
             self.error(f"invalid {kind} {quoted(word)}; {hint}")
-
-    def _get_option_tuples(self, option_string: str) -> list[Any]:
-        """Return the options that an abbreviation matches, keeping the meaning it had in an earlier release."""
-        matches = super()._get_option_tuples(option_string)
-        released = ABBREVIATIONS.get((self.prog.rpartition(" ")[2], option_string.partition("=")[0]))
-        return [match for match in matches if match[1] == released] or matches
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:  # noqa: ANN401  # argparse's own
         """Parse arguments, suggesting the nearest option for an unknown one."""

@@ -45,7 +45,6 @@ def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         write=lambda text, _: write_stdout(text),
         write_error=lambda text: write_line(text, sys.stderr),
         warn=warn,
-        deprecated=warn,
         now_ms=lambda: time.time_ns() // 1_000_000,
         render=render_page,
         confirm=ask_yes_no if is_terminal() else None,

@@ -42,7 +42,6 @@ class Shell:
         sleep: waits between polls; None where commands must not block.
         recovery_config: returns the path of the recovery configuration, if known.
         body: inline JSON for `apply`, instead of files.
-        deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
         pipes: returns binary writers for those of `stdout` and `stderr` that are redirected.
         streams: `write` prints at once, so a long table can be written in pieces.
     """
@@ -57,7 +56,6 @@ class Shell:
     sleep: Callable[[float], None] | None = None
     recovery_config: Callable[[], str | None] = lambda: None
     body: bytes | None = None
-    deprecated: Callable[[str], None] | None = None
     pipes: Callable[[], Mapping[str, Callable[[bytes], None]]] = dict
     streams: bool = False
 

@@ -3,7 +3,7 @@
 import hashlib
 import hmac
 import ssl
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent import futures
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -69,7 +69,6 @@ class Client:
         on_result: receives the result of every read.
         on_settled: called when a change is known to be done or not done.
         retried_key: an idempotency key that an earlier process may have sent.
-        page: `limit` and `after`; if given, `read_all` returns only that page.
         prefetch: `read_pages` requests the next page in a thread while the caller processes the current one.
         unreachable_advice: the fix to suggest if no voter accepts a connection.
     """
@@ -83,7 +82,6 @@ class Client:
     on_result: Callable[[Result[Any]], None] = lambda _: None
     on_settled: Callable[[], None] = lambda: None
     retried_key: str | None = None
-    page: Mapping[str, str] | None = None
     prefetch: bool = False
     unreachable_advice: str = UNREACHABLE_ADVICE
 
@@ -106,12 +104,7 @@ class Client:
         return found
 
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
-        """Fetch every page of a list that is paged with `after`. The result is stale if any page is.
-
-        If the client's `page` is set, only that page is fetched.
-        """
-        if self.page:
-            return next(self.read_pages(call))
+        """Fetch every page of a list that is paged with `after`. The result is stale if any page is."""
         rows: list[object] = []
         stale_index = None
         for page in self.read_pages(call):
@@ -130,9 +123,9 @@ class Client:
             yield from page.value
 
     def read_pages(self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
-        """Fetch the pages of a list that is paged with `after`, on demand unless `prefetch`; only `self.page` if set."""
-        page = self.read(call.with_query(**(self.page or {})))
-        while page.next_page is not None and not self.page:
+        """Fetch the pages of a list that is paged with `after`, on demand unless `prefetch`."""
+        page = self.read(call)
+        while page.next_page is not None:
             read_next = partial(self.read, call.with_query(after=page.next_page))
             pending = call_in_background(read_next) if self.prefetch else None
             yield page

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost import deprecated
 from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.run_lookup import NO_RUN, RUN_HELP, resolve_run_for_change
@@ -137,7 +136,7 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
-    _check_placeholders(arguments, shell)
+    _check_placeholders(arguments)
     if arguments.restored:
         return _attest_restored(arguments, shell)
     if arguments.as_of is not None:
@@ -160,8 +159,8 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
         raise
 
 
-def _check_placeholders(arguments: Namespace, shell: Shell) -> None:
-    """Raise InputError if a printed command was pasted unchanged. A script that a release accepted gets a warning."""
+def _check_placeholders(arguments: Namespace) -> None:
+    """Raise InputError if a printed command was pasted unchanged."""
     given = {
         "--attester": arguments.attester,
         "--statement": arguments.statement,
@@ -169,12 +168,9 @@ def _check_placeholders(arguments: Namespace, shell: Shell) -> None:
         "--despite-evidence": arguments.despite,
     }
     unfilled = ", ".join(f"{option} {text}" for option, text in given.items() if text in {"NAME", "TEXT"})
-    if not unfilled:
-        return
-    wanted = "your name, which work has stopped, and how you verified that"
-    if arguments.restored or shell.confirm is not None or shell.deprecated is None:
+    if unfilled:
+        wanted = "your name, which work has stopped, and how you verified that"
         raise InputError(f"nothing was attested, because placeholders remain ({unfilled}); give {wanted}")
-    shell.deprecated(deprecated.warning(f"attesting with placeholders ({unfilled})", wanted))
 
 
 def _attest_restored(arguments: Namespace, shell: Shell) -> Exit:
@@ -244,7 +240,7 @@ def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         row_revision = row.row_revision
         evidence = "; ".join(row.evidence.splitlines()) or "no evidence recorded"
         line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {evidence}"
-        _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}", [run])
+        _confirm_current_revisions(shell, [line], f"--row-revision {row_revision}", [run])
     retry_options = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
     return Attestation(_attempt_request(arguments, run_id, arguments.attempt, row_revision), (), retry_options)
 
@@ -267,7 +263,7 @@ def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     if arguments.rows is None:
         rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
         listed, summary = attested_rows(rows), tuple(map(_describe_attempt, rows))
-        _confirm_current_revisions(arguments, shell, summary, _row_options(listed), rows)
+        _confirm_current_revisions(shell, summary, _row_options(listed), rows)
     else:
         listed = tuple(AttestedBody(*row) for row in arguments.rows)
         summary = tuple(f"attempt {row.attempt} of run {row.run_id}" for row in listed)
@@ -340,12 +336,12 @@ def _repeat_with(arguments: Namespace, listed: Sequence[AttestedBody]) -> Mappin
 
 
 def _confirm_current_revisions(
-    arguments: Namespace, shell: Shell, rows: Sequence[str], options: str, attested: Sequence[ShowForm | UnknownForm]
+    shell: Shell, rows: Sequence[str], options: str, attested: Sequence[ShowForm | UnknownForm]
 ) -> None:
-    """Ask at a terminal whether the current rows are meant. A script gets a warning; the owner still checks evidence.
+    """Ask at a terminal whether the current rows are meant.
 
     Raises:
-        InputError: there is no terminal, and this attestation needs explicit revisions.
+        InputError: there is no terminal. A script must give the revisions that its author saw.
         Failure: the answer is no.
     """
     current_rows = "; ".join(cell(row) for row in rows)
@@ -353,14 +349,10 @@ def _confirm_current_revisions(
     if shell.confirm is None:
         if queued:
             shell.write("\n".join(queued), None)
-        if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
-            raise InputError(
-                f"a row revision is required: {current_rows}; once you have verified that the work stopped, add {options}"
-            )
-        shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
-    elif not shell.confirm(
-        "\n".join((*map(cell, rows), *queued, "Have you verified that this work has stopped? [y/N]"))
-    ):
+        raise InputError(
+            f"a row revision is required: {current_rows}; once you have verified that the work stopped, add {options}"
+        )
+    if not shell.confirm("\n".join((*map(cell, rows), *queued, "Have you verified that this work has stopped? [y/N]"))):
         raise Failure("nothing was attested")
 
 

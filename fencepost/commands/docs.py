@@ -28,7 +28,7 @@ def register(commands: Commands) -> None:
 
 def _show(arguments: Namespace) -> Exit:
     query = " ".join(arguments.words) or pages.CONTENTS
-    name, _, anchor = pages.follow_move(query).partition("#")
+    name, _, anchor = query.partition("#")
     if (path := pages.locate(name)) is None:
         if arguments.path:
             raise Failure(f"the manual has no page {name!r}; `fencepost docs` lists the pages")

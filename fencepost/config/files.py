@@ -267,7 +267,11 @@ def load_node(path: Path) -> NodeConfig:
         InputError: the file is invalid.
         Unfit: a credential file is missing, empty or open to others.
     """
-    file = TomlFile.read(path)
+    return parse_node(TomlFile.read(path))
+
+
+def parse_node(file: TomlFile) -> NodeConfig:
+    """Validate a node's configuration and read its credentials; raises as `load_node`."""
     form = file.convert(_NodeForm)
     _check_name(file, ("name",), form.name)
     check_cluster_id(file, form.cluster_id)

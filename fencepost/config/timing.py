@@ -5,7 +5,6 @@ import math
 from collections.abc import Mapping
 from typing import Any, Final, TypeVar
 
-from fencepost import deprecated
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.config.toml_file import TomlFile
@@ -32,18 +31,16 @@ def parse_timing(
     valid = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
     seconds = {key: _to_seconds(file, key, value) for key, value in configured.items()}
     for key, value in seconds.items():
-        current = deprecated.TIMING_KEYS.get(key, key)
-        if current != key and current in configured:
-            raise file.error_at(("timing", key), f"timing.{key} is the deprecated name of {current}; remove it")
-        if current not in valid:
+        if key == "tick_s" and "commit_delay_s" in valid:
+            raise file.error_at(("timing", key), "timing.tick_s was removed; rename it to commit_delay_s")
+        if key not in valid:
             raise file.error_at(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, valid)}")
         if not (math.isfinite(value) and 0 < value <= MAX_DURATION_S):
             raise file.error_at(
                 ("timing", key), f"timing.{key} must be a number of seconds, more than 0, at most {MAX_DURATION_S:.0f}"
             )
     own_fields = {each.name for each in dataclasses.fields(record)}
-    renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in seconds.items()}
-    return record(**{key: value for key, value in renamed.items() if key in own_fields})
+    return record(**{key: value for key, value in seconds.items() if key in own_fields})
 
 
 def _to_seconds(file: TomlFile, key: str, value: float | str) -> float:

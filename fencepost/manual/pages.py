@@ -15,44 +15,6 @@ ROOT: Final = _PACKAGED if _PACKAGED.is_dir() else Path(__file__).parents[2] / "
 """A wheel has the files that deploy/manual/bundle.py collects. An editable installation reads the checkout."""
 CONTENTS: Final = "README"
 LINK: Final = re.compile(r"\[([^\[\]\n]*)\]\(([^)\s]+)\)")
-MOVED: Final = {
-    "jobs/backfill": "jobs/run-work-again#backfill",
-    "jobs/deploy-an-application": "jobs/production#deploy-a-worker-in-a-container",
-    "jobs/embed-a-worker": "jobs/production#embed-a-worker-in-an-application",
-    "jobs/retries-and-timeouts#outcomes-after-a-cancellation-timeout-or-shutdown": (
-        "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown"
-    ),
-    "recovery#10-resolve-an-unknown-pod": "incidents/pod-unknown",
-    "recovery#7-if-an-attested-job-reappears": "incidents/attested-job-still-running",
-    "recovery#reverted-voter": "incidents/data-rolled-back",
-    "reference/cautions": "jobs/run-work-again#cautions",
-    "reference/cautions#reasons-for-caution": "reference/required-work#reasons-for-caution",
-    "reference/cron-and-time-zones#a-new-time-does-not-pay-twice": (
-        "reference/pruning-and-renaming#a-new-time-does-not-pay-twice"
-    ),
-    "reference/cron-and-time-zones#changing-the-time-of-a-schedule": (
-        "reference/pruning-and-renaming#changing-the-time-of-a-schedule"
-    ),
-    "reference/cron-and-time-zones#schedule-edits": "reference/pruning-and-renaming#schedule-edits",
-    "reference/data-files#what-bounds-each-table": "internals/table-bounds",
-    "reference/dev": "reference/python-tasks#reloading-in-development",
-    "reference/outcomes": "reference/run-states#outcomes-after-a-cancellation-timeout-or-shutdown",
-    "reference/overrides": "jobs/run-work-again#overrides",
-    "reference/python-tasks#tracked-work": "reference/task-isolation#tracked-work",
-    "reference/python-tasks#what-tracking-changes-in-your-process": (
-        "reference/task-isolation#what-tracking-changes-in-your-process"
-    ),
-    "reference/resolutions": "reference/required-work#resolutions",
-    "reference/retry-requests": "jobs/retries-and-timeouts#what-asks-for-a-retry",
-    "reference/task-context": "reference/python-tasks#hooks",
-    "reference/task-context#context-variables": "reference/task-isolation#context-variables",
-    "reference/tracked-work": "reference/task-isolation#tracked-work",
-    "reference/waiting-runs": "reference/python-tasks#deployments-and-waiting-runs",
-}
-"""Where to find the pages that were removed, and the moved sections that earlier releases cite.
-
-A section of a removed page needs its own entry only if it changed its heading, or went to another page than the rest.
-"""
 _SOURCE: Final = "source/"
 _FENCE: Final = re.compile(r"(?ms)(^ *```.*?^ *```$)")
 _HEADING: Final = re.compile(r"(#+) (.+)")
@@ -67,18 +29,6 @@ class Section(NamedTuple):
     text: str
 
 
-def follow_move(location: str) -> str:
-    """Return the current location of a page or section."""
-    path, _, anchor = location.partition("#")
-    name = path.removeprefix("docs/").removesuffix(".md")
-    if (section := f"{name}#{anchor}") in MOVED:
-        return MOVED[section]
-    if name not in MOVED:
-        return location
-    new_page = MOVED[name].partition("#")[0]
-    return f"{new_page}#{anchor}" if anchor else MOVED[name]
-
-
 def read_runbook() -> str:
     """Return the recovery runbook and the page of each situation that it lists, for readers that cannot follow links."""
     runbook = (ROOT / "recovery.md").read_text(encoding="utf-8")
@@ -88,7 +38,7 @@ def read_runbook() -> str:
 
 
 def locate(name: str) -> Path | None:
-    """Return the file of a page or linked file, if it exists. Also accepts the paths that older releases print."""
+    """Return the file of a page or linked file, if it exists. Also accepts its path in a checkout."""
     name = name.removeprefix("docs/")
     if not re.fullmatch(r"(\w[\w@.-]{0,99}/){0,9}\w[\w@.-]{0,99}", name):
         return None

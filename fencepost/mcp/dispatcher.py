@@ -91,7 +91,7 @@ class Dispatcher:
         """Run a command as a JSON input line; return its response without `line`, `command` and `text`."""
         line = json.dumps({**arguments, "command": command}).encode()
         warnings: list[str] = []
-        reply = self._lines.execute(Line(1, line), accept_aliases=False, on_warning=warnings.append)
+        reply = self._lines.execute(Line(1, line), on_warning=warnings.append)
         answer = msgspec.to_builtins(reply) | ({"warnings": warnings} if warnings else {})
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
 

@@ -51,7 +51,6 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         reason: reason code for its state.
         unresolved: it is Cancelling, and its worker is lost or cannot observe it.
         released: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
-        superseded: deprecated; always false.
         claimed_at: when it was bound to its worker.
         admitted_at: when its permit was committed.
         tail: the end of its output, for work that did not succeed.
@@ -68,7 +67,6 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     reason: str | None
     unresolved: bool
     released: bool
-    superseded: bool = False
     claimed_at: str
     admitted_at: str | None
     tail: str
@@ -247,7 +245,6 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         state: `Unknown`, or `Cancelling` (whose stop stays unconfirmed).
         worker: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.
         released: it holds no slot or capacity (on_unknown = release), so attestation is optional.
-        superseded: deprecated; always false.
         since: when it entered this state; null if its events were pruned.
         why: explanation of the uncertainty.
         reports: `evidence` as codes and fields, oldest first.
@@ -273,7 +270,6 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     attempt: int
     state: str
     released: bool
-    superseded: bool = False
     worker: str | None
     incarnation: str | None
     since: str | None

@@ -37,7 +37,8 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
-from fencepost.config.files import NodeConfig
+from fencepost.config.files import NodeConfig, parse_node
+from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure
 from fencepost.manual import cite
 from fencepost.provisioning.data_dirs import finish_moving_aside, install, is_vacant, move_aside, workspace
@@ -90,7 +91,7 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reach
         Failure, InputError, Unfit: a voter is running, or a folder is missing or unusable. No data is lost.
     """
     require_sqlite()
-    nodes = load_voters(folder)
+    nodes = load_voters(folder, _load_old_voter)
     config = next(iter(nodes.values()))
     paths = {name: config.data_dir.parent / name for name in config.voters}
     paths |= {name: node.data_dir for name, node in nodes.items()}
@@ -120,6 +121,14 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reach
             f"{error.filename or folder}: {error.strerror}; fix this and run `fencepost migrate` again. No data is lost"
         ) from error
     return _success_message(folder, voters, summary)
+
+
+def _load_old_voter(path: Path) -> NodeConfig:
+    """Read a voter's configuration without `timing.tick_s`. The file keeps that key, which a rollback needs."""
+    file = TomlFile.read(path)
+    if isinstance(timing := file.table.get("timing"), dict):
+        timing.pop("tick_s", None)
+    return parse_node(file)
 
 
 @contextmanager

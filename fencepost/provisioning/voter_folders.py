@@ -11,12 +11,12 @@ from fencepost.errors import InputError
 from fencepost.manual import cite
 
 
-def load_voters(folder: Path) -> dict[str, NodeConfig]:
+def load_voters(folder: Path, load: Callable[[Path], NodeConfig] = load_node) -> dict[str, NodeConfig]:
     """Return the voters of `load_voter_files` by name."""
-    return {node.name: node for node in load_voter_files(folder).values()}
+    return {node.name: node for node in load_voter_files(folder, load).values()}
 
 
-def load_voter_files(folder: Path) -> dict[Path, NodeConfig]:
+def load_voter_files(folder: Path, load: Callable[[Path], NodeConfig] = load_node) -> dict[Path, NodeConfig]:
     """Return the voters whose configuration is in a folder, by file.
 
     Raises:
@@ -25,7 +25,7 @@ def load_voter_files(folder: Path) -> dict[Path, NodeConfig]:
     if folder.is_file():
         raise InputError(f"{folder}: expected the folder that contains the voter configuration, not a file")
     files = [file for file in sorted(folder.glob("*.toml")) if "voters" in TomlFile.read(file).table]
-    nodes = {file: load_node(file) for file in files}
+    nodes = {file: load(file) for file in files}
     if not nodes:
         raise InputError(
             f"{folder}: no voter configuration found; use the folder that `fencepost init` or `dev` made. If it is lost with"

@@ -12,7 +12,6 @@ from typing import Final
 
 import msgspec
 
-from fencepost import deprecated
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
 from fencepost.client.formatting import cell
@@ -21,8 +20,6 @@ from fencepost.client.results import Result
 from fencepost.client.sync import Client, Send
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.problem import Certainty
-from fencepost.cluster.token_file import load_token
-from fencepost.deprecated import StdinAliases
 from fencepost.errors import Failure, InputError, StaleRead, Uncertain
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.stdin.line_splitter import MAX_LINE_BYTES, Line, LineDefect
@@ -51,7 +48,6 @@ class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
         answer: the result, as the management API returns it.
         problem: the error, as HTTP problem details.
         text: the CLI's output; only for lines in shell syntax.
-        deprecated: a warning for each deprecated alias that the line uses.
     """
 
     line: int
@@ -64,7 +60,6 @@ class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
     answer: object = None
     problem: Mapping[str, object] | None = None
     text: str | None = None
-    deprecated: list[str] | None = None
 
 
 class LineCommands:
@@ -76,18 +71,14 @@ class LineCommands:
         self._now_ms = now_ms
         self._parser = parser
 
-    def execute(
-        self, line: Line, *, accept_aliases: bool = True, on_warning: Callable[[str], None] = lambda _: None
-    ) -> LineResponse:
+    def execute(self, line: Line, *, on_warning: Callable[[str], None] = lambda _: None) -> LineResponse:
         """Run a line as a CLI command and return its result or error. Blocks, so call it off the event loop.
 
-        With `accept_aliases`, deprecated syntax is accepted and the reply includes the members for older clients.
         `on_warning` also receives the lines that a shell would print on standard error.
         """
         reply, printed = LineResponse(line=line.number, certainty="done"), list[str]()
-        aliases = StdinAliases() if accept_aliases else None
         try:
-            self._run(line, reply, printed, aliases, on_warning)
+            self._run(line, reply, printed, on_warning)
             reply.problem = None  # clear the error of a request that succeeded on retry
         except Help as help_text:
             reply.answer = str(help_text).splitlines()
@@ -104,27 +95,17 @@ class LineCommands:
                 reply.problem = None  # it describes only the last try
             reply.repeat = None if error.is_final else {"key": error.key, **error.retry_options}
             _record_failure(reply, printed, "unknown", f"{error}; {error.advice()}")
-        if aliases is not None:
-            _add_old_members(reply, aliases)
-            printed += aliases.warnings
         reply.text = "\n".join(printed)
         return reply
 
-    def _run(
-        self,
-        line: Line,
-        reply: LineResponse,
-        printed: list[str],
-        aliases: StdinAliases | None,
-        on_warning: Callable[[str], None],
-    ) -> None:
+    def _run(self, line: Line, reply: LineResponse, printed: list[str], on_warning: Callable[[str], None]) -> None:
         """Parse and run the command, storing its result in `reply` and appending its text to `printed`.
 
         Raises InputError for a truncated or invalid line, or a command that is only available in a shell.
         """
         if line.defect is not None:
             raise InputError(_LINE_ERRORS[line.defect])
-        arguments, body = parse_line(self._parser, line.raw, aliases)
+        arguments, body = parse_line(self._parser, line.raw)
         reply.command = arguments.command
         if "do" not in arguments:
             raise InputError(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
@@ -140,41 +121,20 @@ class LineCommands:
             on_warning(cell(warning))
 
         shell = Shell(
-            connect=cache(partial(self._recording_client, arguments.config, reply, aliases or StdinAliases())),
+            connect=cache(partial(self._recording_client, arguments.config, reply)),
             write=write,
             write_error=printed.append,
             warn=warn,
             now_ms=self._now_ms,
             body=body,
-            deprecated=None if aliases is None else aliases.warnings.append,
         )
         arguments.do(arguments, shell)
-        if aliases is not None and deprecated.reply_needs_key(arguments.command):
-            reply.key = reply.key or arguments.key or shell.key(arguments)
 
-    def _recording_client(self, config: Path | None, reply: LineResponse, aliases: StdinAliases) -> Client:
-        """Return a client that copies the idempotency key, paging headers and errors of its requests into `reply`.
-
-        Applies the deprecated paging options and token file in `aliases`; the latter with `config` raises InputError.
-        """
-        bearer = {}
-        if aliases.credential is not None:
-            if config is not None or not is_one_plain_line(aliases.credential):
-                raise InputError("credential must be the path of a token file, and cannot be combined with config")
-            bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
+    def _recording_client(self, config: Path | None, reply: LineResponse) -> Client:
+        """Return a client that copies the idempotency key, paging headers and errors of its requests into `reply`."""
         client = self._client(config)
-        send = partial(_send_recording, client.send, reply, bearer)
-        return replace(client, send=send, page=aliases.page, on_result=partial(_record_result, reply))
-
-
-def _add_old_members(reply: LineResponse, aliases: StdinAliases) -> None:
-    """Update `reply` for older clients: command name, full retry and paging requests, error members, warnings."""
-    status = HTTPStatus.SERVICE_UNAVAILABLE if reply.certainty == "unknown" else HTTPStatus.BAD_REQUEST
-    reply.command = aliases.command or reply.command
-    reply.more = reply.more and aliases.next_page(reply.more)
-    reply.repeat = reply.repeat and aliases.merged_request(reply.repeat)
-    reply.problem = reply.problem and deprecated.with_old_problem_members(reply.problem, status)
-    reply.deprecated = aliases.warnings or None
+        send = partial(_send_recording, client.send, reply)
+        return replace(client, send=send, on_result=partial(_record_result, reply))
 
 
 def is_json(raw: bytes) -> bool:
@@ -182,7 +142,7 @@ def is_json(raw: bytes) -> bool:
     return raw.lstrip(b" \t\r").startswith(b"{")
 
 
-def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
+def parse_line(root_parser: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
     """Parse a JSON or shell-syntax line; return the CLI arguments, and the inline body of a JSON `apply` or None.
 
     Raises:
@@ -190,7 +150,7 @@ def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = N
         Help: the line requests help.
     """
     if is_json(raw):
-        return _parse_json_line(root_parser, raw, aliases)
+        return _parse_json_line(root_parser, raw)
     if len(raw) > MAX_PLAIN_BYTES:
         raise InputError(f"the line is longer than {MAX_PLAIN_BYTES} bytes; write it as JSON")
     try:
@@ -204,13 +164,12 @@ def parse_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None = N
     except ValueError:
         raise InputError("unclosed quote or trailing backslash") from None
     words = words[1:] if words[:1] == ["fencepost"] else words
-    return root_parser.parse_words(words if aliases is None else aliases.translate_words(words)), None
+    return root_parser.parse_words(words), None
 
 
-def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
+def _parse_json_line(root_parser: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
     try:
         members = msgspec.json.decode(raw, type=dict[str, object])
-        members = members if aliases is None else aliases.translate_json(members)
         body = {name: members.pop(name) for name in _BODY if name in members and members.get("command") == "apply"}
         encoded = msgspec.json.encode(body)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as error:
@@ -230,15 +189,15 @@ def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | No
     return root_parser.parse_words([*words, *command_parser.json_to_argv(members)]), encoded if body else None
 
 
-def _send_recording(send: Send, reply: LineResponse, bearer: Mapping[str, str], request: Request) -> Response | None:
-    """Send a request with `bearer`, and record its idempotency key and any error in `reply`."""
+def _send_recording(send: Send, reply: LineResponse, request: Request) -> Response | None:
+    """Send a request, and record its idempotency key and any error in `reply`."""
     before = reply.key, reply.problem
     key = request.headers.get("Idempotency-Key")
     # A command may read after its change, to word its advice. The reply still describes the change.
     is_follow_up = key is None and reply.key is not None
     reply.key = key or reply.key
     reply.problem = reply.problem if is_follow_up else None
-    response = send(replace(request, headers={**request.headers, **bearer}))
+    response = send(request)
     if response is None or _confirms(response, before[1]):
         reply.key, reply.problem = before
     elif reply.problem is None:

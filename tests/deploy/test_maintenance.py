@@ -181,7 +181,8 @@ def test_a_job_that_left_the_cgroup_through_sudo_is_not_proved_stopped(host):
     host.run("touch /var/tmp/enough")
     until_ok(host, "! kill -0 $(cat /var/tmp/sudo.started)")
     # Without an attestation, no later drain would finish. The worker's report of the exit can outdate a listed one.
-    until_ok(host, "attest=$(fencepost unknown | grep -o 'fencepost attest .*') && eval \"$attest\"")
+    printed = "fencepost unknown | grep -o 'fencepost attest .*' | sed 's/ NAME/ Rita/; s/ TEXT/ checked/g'"
+    until_ok(host, f'attest=$({printed}) && test -n "$attest" && eval "$attest"')
     assert finished(host, run)[0] == "Quiesced"
 
 

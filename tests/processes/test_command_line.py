@@ -98,9 +98,8 @@ def test_schedule_lifecycle(tmp_path: Path) -> None:
         assert "test/job revived" in ran(cluster, "apply", "-f", str(path))
         assert "Succeeded" in ran(cluster, "cancel", run["run_id"], code=1)
         run_cli(cluster, "trigger", "test/nothing", code=1)
-        assert run_cli(
-            cluster, "attest", run["run_id"], "1", "--attester", "Eve", "--statement", "x", "--evidence", "y", code=1
-        )
+        statement = ("--attester", "Eve", "--statement", "x", "--evidence", "y")
+        assert run_cli(cluster, "attest", run["run_id"], "1", "--row-revision", "1", *statement, code=1)
 
 
 def tree_in(path: Path) -> list[str] | None:

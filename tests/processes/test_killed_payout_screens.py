@@ -60,7 +60,12 @@ def test_each_stage_of_the_incident_fits(tmp_path):
         read_screens()
         attest = ("attest", run_id, "1", "--attester", "staff", "--statement", "It has stopped", "--evidence", "ps")
         recovery = str(cluster.dir / "recovery.toml")
-        wait_for("the attestation", lambda: is_attested(cluster.cli(*attest, config=recovery)))
+
+        def attest_current_revision():
+            revision = str(cluster.json("show", run_id)["attempts"][0]["row_revision"])
+            return is_attested(cluster.cli(*attest, "--row-revision", revision, config=recovery))
+
+        wait_for("the attestation", attest_current_revision)
         read_screens()
     finally:
         cluster.stop()

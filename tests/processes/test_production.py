@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.tls.authority import Authority, new_key_and_csr
+from tests.support.attestations import fill_in
 from tests.support.certificates import YEAR_MS, now_ms
 from tests.support.examples import at_local_noon
 from tests.support.pid_namespaces import require_pid_namespaces
@@ -241,7 +242,7 @@ def test_the_run_after_a_crash_and_its_attestation_repeats_nothing(app):
     wait_for("the report", lambda: "its process is dead" in app.cluster.cli("show", run).stdout)
     advice = app.run("fencepost unknown", **variables).stdout
     attest = next(line for line in advice.splitlines() if f"fencepost attest {run}" in line)
-    app.run(attest.replace("DIR/", "/etc/fencepost/"))
+    app.run(fill_in(attest).replace("DIR/", "/etc/fencepost/"))
     assert attempts_of(app, app.trigger("crash/invoices", *FORCE), "Succeeded") == ["Succeeded"]
     assert app.lines("sent") == ["crash"]
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.processes.test_credentials import invited, join
 from tests.processes.test_remote_adoption import ENDPOINT
-from tests.support.attestations import is_attested
+from tests.support.attestations import fill_in, is_attested
 from tests.support.processes import STABLE_OWNER, Cluster, wait_for
 from tests.support.production import PAGE, commands
 from tests.support.receiver import write_secret
@@ -101,7 +101,7 @@ def wait_for_state(cluster, run_id, state):
 def attest_as_printed(cluster, config):
     command = re.search(r"fencepost (attest .*)", cluster.cli("unknown", config=config).stdout)[1]
     assert config in command
-    return is_attested(cluster.cli(*shlex.split(command)))
+    return is_attested(cluster.cli(*shlex.split(fill_in(command))))
 
 
 @pytest.mark.parametrize("engine", ["command", "isolated", "remote"])

@@ -4,14 +4,10 @@ Source files cite a heading as (docs/reference/run-states.md, Run ids): verbatim
 """
 
 import re
-import subprocess
 from functools import cache
 from pathlib import Path
 
 import pytest
-
-from fencepost.manual import pages
-from tests.support.releases import COMMITS
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = (
@@ -39,9 +35,6 @@ CITATION = re.compile(r"(?:docs|/usr/share/doc/fencepost)/([\w/-]+\.md)(?:, ([A-
 URL = re.compile(r"https?://\S+")
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)")
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[^`\s:]*)(?:::[\w.]+)?`")
-ADDRESS = r"docs/[\w/-]+\.md(#[\w-]+)?|(?<=fencepost docs )[a-z][\w/#-]+"
-RELEASES_WITH_MANUAL = [*COMMITS][[*COMMITS].index("0.4.0") :]
-"""The releases that have `fencepost docs`. The messages of older ones refer to files in their own checkout."""
 
 
 def prose(page):
@@ -63,7 +56,6 @@ def test_cited_pages_and_headings_exist():
         (path, ROOT / "docs" / page, heading)
         for path in FILES
         for page, heading in CITATION.findall(URL.sub("", path.read_text(errors="replace")))
-        if not (path.match("test_shipped_*.py") and page.removesuffix(".md") in pages.MOVED)  # read from git history
     ]
     assert {".py", ".service"} <= {path.suffix for path, _, _ in citations}
     broken = [
@@ -90,27 +82,3 @@ def test_the_index_lists_every_page():
     docs = ROOT / "docs"
     listed = {docs / path for path, _ in LINK.findall(prose(docs / "README.md"))} | {docs / "README.md"}
     assert not [page.name for page in docs.rglob("*.md") if not {page, page.parent} & listed]
-
-
-def opens(address):
-    """Return whether `fencepost docs` finds the page, and exactly the heading if the address has one."""
-    name, _, anchor = address.partition("#")
-    page = pages.locate(name)
-    return page is not None and (not anchor or anchor in anchors(page))
-
-
-def test_every_move_leads_from_a_missing_address_to_an_existing_one():
-    assert [old for old in pages.MOVED if opens(old)] == []
-    assert [new for new in pages.MOVED.values() if not opens(new)] == []
-
-
-@pytest.mark.host
-@pytest.mark.gate
-def test_every_address_that_a_release_cites_still_opens():
-    commits = [COMMITS[release] for release in RELEASES_WITH_MANUAL]
-    shipped = ["cluster", "contracts", "deploy", "fencepost", "runner", "sdk", "worker"]
-    search = ["git", "grep", "-h", "-I", "--only-matching", "--perl-regexp", ADDRESS, *commits, "--", *shipped]
-    cited = set(subprocess.check_output(search, cwd=ROOT, text=True).split())
-    assert {"docs/recovery.md#reverted-voter", "start/quickstart"} <= cited
-    broken = sorted(address for address in cited if not opens(pages.follow_move(address)))
-    assert not broken, f"add these to fencepost/manual/pages.py::MOVED: {broken}"

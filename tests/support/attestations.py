@@ -9,6 +9,11 @@ TEMPORARY_REFUSALS = ("still_alive", "row_changed", "permit_unused")
 backup holds a permit that has yet to expire."""
 
 
+def fill_in(command: str) -> str:
+    """Replace the placeholders of a printed `fencepost attest`."""
+    return command.replace(" NAME", " Rita").replace(" TEXT", " checked")
+
+
 def is_attested(result: CompletedProcess[str]) -> bool:
     """Return whether attestations succeeded. Assert that any failure is one of `TEMPORARY_REFUSALS`."""
     messages = [explain_refusal(reason, {}).summary for reason in TEMPORARY_REFUSALS]

@@ -62,8 +62,6 @@ def configuration():
     timing = load("config.timing", "fencepost.timing")
     for name, form in (("voter", timing.RaftTiming), ("voter", timing.RunnerTiming), ("worker", timing.WorkerTiming)):
         yield from (f"config {name}.timing.{each.name}" for each in dataclasses.fields(form))
-    if hasattr(timing, "deprecated"):
-        yield from (f"config voter.timing.{key}" for key in timing.deprecated.TIMING_KEYS)
     schedules = load("schedules.schedule_file", "fencepost.file_forms")
     if IS_052DD86:
         yield from keys(schedules.FileForm, "config schedules")

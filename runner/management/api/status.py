@@ -8,7 +8,6 @@ from typing import Final, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from fencepost import deprecated
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
 from fencepost.conditions import find_conditions
@@ -319,7 +318,7 @@ def status_form(
         frozen=None if freeze is None else _freeze_form(freeze, principal),
         rollback=_rollback_form(freeze),
         backup=None if backup_ms is None else format_timestamp(backup_ms),
-        timing=deprecated.with_old_timing_keys(timing),
+        timing=dict(timing),
         unresolved=unresolved.count,
         troubled=[],
         held_up=cap.first("held_up", _blocked_endpoints(db, principal)),

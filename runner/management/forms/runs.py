@@ -9,7 +9,6 @@ from typing import TypedDict
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from fencepost import deprecated
 from fencepost.models.common import RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.periods import RunPeriodForm
@@ -164,7 +163,6 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         attempt=attempt.n,
         state=attempt.state.value,
         released=attempt.released,
-        superseded=deprecated.SUPERSEDED,
         worker=attempt.worker or None,
         incarnation=attempt.incarnation or None,
         since=_optional_timestamp(since_ms),
@@ -263,7 +261,6 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
         reason=attempt.reason,
         unresolved=attempt.unresolved,
         released=attempt.released,
-        superseded=deprecated.SUPERSEDED,
         claimed_at=format_timestamp(attempt.claimed_ms),
         admitted_at=_optional_timestamp(attempt.admitted_ms),
         tail=attempt.tail,

@@ -35,7 +35,6 @@ def row(run_id: str, revision: int, **changes: Any) -> dict[str, Any]:
         "run_id": run_id,
         "attempt": 1,
         "state": "Unknown",
-        "superseded": False,
         "released": False,
         "worker": "w1",
         "incarnation": "a4",
@@ -98,30 +97,13 @@ def test_an_interactive_attest_shows_the_row_first(
     assert (sent["row_revision"], sent["despite_evidence"]) == (12, "17687 is another program")
 
 
-def test_a_script_without_a_revision_is_warned_and_binds_the_current_one(tmp_path, capsys):
-    refusal = responds_json(409, {"detail": "Refused: it may be alive", "certainty": "not_done"})
-    with ScriptedVoter(
-        responds(ShowForm, SHOWN), refusal, responds_json(200, LISTED), responds(IncarnationAttested, DONE)
-    ) as voter:
-        config = write_operator_config(tmp_path, voter.url)
-        assert main([*ONE, "--config", config]) == 1
-        assert "is deprecated; use --row-revision 12" in capsys.readouterr().err
-        assert main([*WHOLE, "--config", config]) == 0
-        assert "is deprecated; use --row r1:1:12 --row r2:1:13" in capsys.readouterr().err
-    one, whole = (json.loads(request.body) for request in voter.requests[1::2])
-    assert (one["row_revision"], one.get("despite_evidence")) == (12, None)
-    assert [row["row_revision"] for row in whole["attempts"]] == [12, 13]
-
-
-def test_a_script_needs_an_explicit_revision_to_override_evidence(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_script_needs_an_explicit_revision(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(responds(ShowForm, SHOWN), responds_json(200, LISTED)) as voter:
         config = write_operator_config(tmp_path, voter.url)
-        assert main([*ONE, "--config", config, "--despite-evidence", "x"]) == 2
+        assert main([*ONE, "--config", config]) == 2
         assert "alive now: 17687" in (stderr := capsys.readouterr().err)
         assert "add --row-revision 12" in stderr
-        assert main([*WHOLE, "--config", config, "--despite-evidence", "x"]) == 2
+        assert main([*WHOLE, "--config", config]) == 2
         assert "add --row r1:1:12 --row r2:1:13" in capsys.readouterr().err
     assert all(request.line.startswith("GET") for request in voter.requests), "nothing was sent"
 

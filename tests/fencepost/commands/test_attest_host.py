@@ -41,7 +41,6 @@ class Desk:
             warn=self.screen.append,
             now_ms=lambda: self.owner.clock.now_ms,
             confirm=None if answer is None else confirm,
-            deprecated=self.screen.append,
         )
         arguments = parser().parse_words(line.split())
         with patch.object(incident, "OPERATOR", self.caller):

@@ -293,23 +293,17 @@ async def test_status_still_prints_work_that_was_lost_after_the_restore():
 async def test_an_attestation_with_a_placeholder_is_rejected(value, placeholder):
     site, run_ids = await restored_jobs(1)
     command = (await previewed(site)).replace(value, placeholder)
-    as_script = patch("tests.support.required.Shell", partial(Shell, deprecated=Mock()))
-    with as_script, pytest.raises(InputError, match="placeholders remain"):
+    with pytest.raises(InputError, match="placeholders remain"):
         await as_recovery(site, command)
     assert runs_in(site, "Unknown") == set(run_ids)
 
 
-async def test_only_a_script_may_attest_one_run_with_placeholders():
+async def test_the_printed_attestation_of_one_run_is_rejected_with_its_placeholders():
     site, (run_id,) = await restored_jobs(1)
     (command,) = re.findall(r"(?m)^  (fencepost attest .*)", (await site.cli(f"show {run_id}")).out)
-    warnings = []
-    script = partial(Shell, deprecated=warnings.append)
-    at_terminal = patch("tests.support.required.Shell", partial(script, confirm=Mock()))
-    with at_terminal, pytest.raises(InputError, match="placeholders remain"):
+    with pytest.raises(InputError, match="placeholders remain"):
         await as_recovery(site, command)
-    with patch("tests.support.required.Shell", script):
-        await as_recovery(site, command)
-    assert (runs_in(site, "Quiesced"), "--attester NAME" in warnings[0]) == ({run_id}, True)
+    assert runs_in(site, "Unknown") == {run_id}
 
 
 async def test_a_success_that_is_reported_for_a_placeholder_needs_a_decision():

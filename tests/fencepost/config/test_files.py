@@ -93,6 +93,7 @@ def test_timing_keys_reach_their_components(folder: Path) -> None:
             "[timing]\ncontct_s = 3\n[listen]",
             ':6: unknown key "contct_s" in [timing]; did you mean "contact_s"?',
         ),
+        ("[listen]", "[timing]\ntick_s = 1\n[listen]", ":6: timing.tick_s was removed; rename it to commit_delay_s"),
         ("[listen]", "[timing]\ncontact_s = 0\n[listen]", ":6: timing.contact_s must be a number of seconds"),
         ("[listen]", "[timing]\ncontact_s = nan\n[listen]", ":6: timing.contact_s must be a number of seconds"),
         ("[listen]", '[timing]\ncontact_s = "3"\n[listen]', ':6: "contact_s" in [timing]: the unit is missing'),

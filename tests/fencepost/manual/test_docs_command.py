@@ -118,35 +118,6 @@ def test_everyday_words_find_the_guide(docs, words, page):
     assert re.search(r"\$ fencepost docs ([\w/-]+)", docs(*words.split())[1])[1] == page
 
 
-@pytest.mark.parametrize(
-    ("cited", "advice"),
-    [
-        ("recovery#reverted-voter", "Stop every voter"),
-        ("docs/recovery.md#reverted-voter", "Stop every voter"),
-        ("recovery#7-if-an-attested-job-reappears", "Prevent concurrent runs"),
-        ("recovery#10-resolve-an-unknown-pod", "kubectl delete pods"),
-    ],
-)
-def test_sections_that_released_messages_cite_are_reachable(docs, cited, advice):
-    code, output, error = docs(cited)
-    assert (code, error) == (0, "")
-    assert advice in output
-
-
-@pytest.mark.parametrize(
-    ("cited", "current"),
-    [
-        ("old/page", "reference/cli#exit-codes"),
-        ("old/page.md", "reference/cli#exit-codes"),
-        ("old/page#fencepost-docs", "reference/cli#fencepost-docs"),
-        ("old/page#elsewhere", "recovery"),
-    ],
-)
-def test_a_removed_page_and_its_sections_open_where_they_went(docs, monkeypatch, cited, current):
-    monkeypatch.setattr(pages, "MOVED", {"old/page": "reference/cli#exit-codes", "old/page#elsewhere": "recovery"})
-    assert docs(cited) == (0, docs(current)[1], "")
-
-
 def test_a_narrow_terminal_loses_nothing_and_code_is_unchanged():
     text = format_page(PAGE, pages.ROOT / "operate" / "x.md", 40)
     assert "See [restoring](operate/x#restore-a-backup) and [the alerts](source/deploy/alerts.yml)." in " ".join(

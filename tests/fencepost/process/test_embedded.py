@@ -15,7 +15,7 @@ import structlog
 from aiohttp import web
 
 from fencepost import Run, serving, task
-from fencepost.errors import Mistake
+from fencepost.errors import InputError
 from fencepost.worker.engine.process_lock import has_holder_exited
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.row import Consume, Reserve, StoreReceipt
@@ -168,7 +168,7 @@ def test_a_synchronous_worker_starts_once_and_stops_idempotently(offline):
 
 
 def test_start_raises_configuration_errors_in_the_calling_thread(tmp_path):
-    with pytest.raises(Mistake, match="missing"):  # the released name of InputError
+    with pytest.raises(InputError, match="missing"):
         serving(tmp_path / "missing.toml").start()
 
 

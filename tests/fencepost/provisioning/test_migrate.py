@@ -110,6 +110,14 @@ def test_every_voter_gets_all_rows_with_their_states(data, old):
         assert read_identity(data / name).generation == 1
 
 
+def test_a_configuration_with_the_removed_tick_s_is_migrated_and_left_for_a_rollback(data):
+    config = data.parent / "node1.toml"
+    text = config.read_text() + "\n[timing]\ntick_s = 0.02\n"
+    config.write_text(text)
+    assert run(data).startswith("migrated")
+    assert config.read_text() == text
+
+
 def test_targets_and_definitions_are_kept_under_new_digests(data, old):
     run(data)
     new = tables(data / "node1")

@@ -352,7 +352,7 @@ async def test_done_not_done_and_unknown_are_distinct_and_include_repeat_advice(
     voter.owner.answer = OutcomeUnknown()
     unknown = await execute_line(voter, '{"command": "cancel", "run": "r1"}')
     assert unknown.certainty == "unknown"
-    assert unknown.repeat == {"command": "cancel", "run": "r1", "key": unknown.key}
+    assert unknown.repeat == {"key": unknown.key}
 
     voter.owner.answer = OpResult("done")
     follower.relay.error_after = ReplyLost("cut off")
@@ -446,10 +446,7 @@ def test_one_voters_refusal_does_not_leak_into_another_voters_response() -> None
 
     done, unknown = asked(lambda *_: Response(200, {}, b"{}")), asked(lost)
     assert (done.certainty, done.problem) == ("done", None)
-    assert (unknown.certainty, unknown.problem) == (
-        "unknown",
-        {"status": 503, "title": "Service Unavailable", "detail": detail(unknown)},
-    )
+    assert (unknown.certainty, unknown.problem) == ("unknown", {"detail": detail(unknown)})
 
 
 async def test_a_line_resolves_a_run_in_the_name_of_its_credential():

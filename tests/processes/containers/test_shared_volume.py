@@ -7,6 +7,7 @@ import pytest
 
 from tests.processes.containers.harness import PROGRAMS, WORKER, running_site, schedule
 from tests.processes.containers.test_matrix import PAUSE
+from tests.support.attestations import fill_in
 from tests.support.processes import events, wait_for
 from tests.support.side_effects import release_jobs
 
@@ -60,7 +61,7 @@ def test_one_printed_command_attests_all_runs_that_their_policy_holds(tmp_path):
         assert states(site) == ["Unknown"] * 9
         (command,) = (line for line in site.cluster.cli("unknown").stdout.splitlines() if "fencepost attest" in line)
         # A new owner refuses it until every worker has had time to poll.
-        wait_for("the attestation", lambda: site.cluster.cli(*shlex.split(command)[1:]).returncode == 0)
+        wait_for("the attestation", lambda: site.cluster.cli(*shlex.split(fill_in(command))[1:]).returncode == 0)
         assert states(site) == ["Quiesced"] * 9
 
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from fencepost.runner.calendar import Timing, next_run
 from fencepost.runner.calendar.jitter import start_ms
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Cron, Every
 
 ONE, OTHER = "019ad000-0000-7000-8000-000000000001", "019ad000-0000-7000-8000-000000000002"
@@ -81,4 +81,4 @@ def test_zero_jitter_adds_no_delay() -> None:
 def test_the_example_in_the_released_manual_still_works() -> None:
     schedule_id, planned_ms, hour_ms = "019ad000-0000-7000-8000-000000000001", 1_798_189_200_000, 3_600_000
     start = start_ms(schedule_id, planned_ms, longest_ms=600_000, next_ms=planned_ms + hour_ms, window_ms=hour_ms)
-    assert instant_text(start) == "2026-12-25T09:06:21.782000Z"
+    assert format_timestamp(start) == "2026-12-25T09:06:21.782000Z"
