@@ -5214,7 +5214,6 @@ components:
       - reason
       - unresolved
       - released
-      - superseded
       - claimed_at
       - admitted_at
       - tail
@@ -5275,9 +5274,6 @@ components:
           type: boolean
         released:
           description: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
-          type: boolean
-        superseded:
-          description: deprecated; always false.
           type: boolean
         claimed_at:
           description: when it was bound to its worker.
@@ -8295,7 +8291,6 @@ components:
       - reason
       - may_have_run
       - note
-      - run_command
       - resolve_command
       - reasons
       - guidance
@@ -8347,12 +8342,6 @@ components:
         note:
           description: what to know or do first, in full sentences, including the caution of `action`; may be empty.
           type: string
-        run_command:
-          description: runs it, without the mark of `action.command`; null if it cannot run now, needs an override
-            or a choice between two definitions, or another item of the list has the same command.
-          type:
-          - string
-          - 'null'
         resolve_command:
           description: records that it was done or, with the reason `repeats_period`, that it is not needed; null
             while it cannot be resolved, or its upstream is running.
@@ -8360,7 +8349,8 @@ components:
           - string
           - 'null'
         action:
-          description: '`run_command` as fields, with its caution and mark; present if there is one.'
+          description: the command that runs it, with its caution and mark; absent if it cannot run now, needs an
+            override or a choice between two definitions, or another item of the list has the same command.
           $ref: '#/components/schemas/ActionForm'
         reasons:
           description: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from
@@ -11995,7 +11985,6 @@ components:
       - attempt
       - state
       - released
-      - superseded
       - worker
       - incarnation
       - since
@@ -12031,9 +12020,6 @@ components:
           type: string
         released:
           description: it holds no slot or capacity (on_unknown = release), so attestation is optional.
-          type: boolean
-        superseded:
-          description: deprecated; always false.
           type: boolean
         worker:
           description: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.

@@ -76,7 +76,7 @@ def owner_advice(view: StatusForm) -> Read[list[queries.RunOrRange]] | None:
         return None
     if view.workers is None:  # the owner has just failed to list them, so do not wait for it again
         return None
-    if all(each.run_command for each in view.outstanding):
+    if all(each.action for each in view.outstanding):
         return None
     return runs(limit=len(view.outstanding)).with_query(outstanding=True)
 

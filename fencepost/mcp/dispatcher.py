@@ -83,8 +83,6 @@ class Dispatcher:
             result["answer"] = _group_occurrences(result["answer"])
         if name == "events" and "answer" in result:
             result["answer"] = [*map(_without_definition, result["answer"])]
-        if "answer" in result:
-            result["answer"] = _with_marked_commands(result["answer"])
         return self._pager.first_part(_with_untrusted_marked(result))
 
     def _execute(self, command: str, arguments: Mapping[str, Any]) -> ToolResult:
@@ -102,19 +100,6 @@ def _without_definition(event: dict[str, Any]) -> dict[str, Any]:
         return event
     visible = dict.fromkeys(map(redact_change, msgspec.convert(changes, list[ValueChange])))
     return event | {"fact": event["fact"] | {"changes": msgspec.to_builtins([*visible])}}
-
-
-def _with_marked_commands(answer: object) -> object:
-    """Give each `run_command` the mark of its action. An agent may hand either one to a person."""
-    match answer:
-        case {"run_command": str(), "action": {"command": str(command)}} if isinstance(answer, dict):
-            return {**answer, "run_command": command}
-        case dict():
-            return {name: _with_marked_commands(value) for name, value in answer.items()}
-        case list():
-            return list(map(_with_marked_commands, answer))
-        case _:
-            return answer
 
 
 def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -140,7 +140,7 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
 
     @property
     def unmarked_command(self) -> str:
-        """The command line for the fields that CLIs before 0.9.0 print and run."""
+        """The command line without its mark. Actions that run the same work have the same one."""
         words = ["fencepost", self.verb, *self._selection()]
         flags = {"--include-skipped": self.include_skipped, "--force": self.force, "--current": self.current}
         words += [flag for flag, is_set in flags.items() if is_set]

@@ -5,7 +5,7 @@ from typing import Final, Literal, Self, TypeAlias
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from fencepost.models.common import UNCHECKED, ActionForm
+from fencepost.models.common import ActionForm
 from fencepost.models.params import ParamValue, param_assignments
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
@@ -32,11 +32,10 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         may_have_run: this work, or other work that its command runs, may be partly or fully done, because it was cut
             off or another run may have done it.
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
-        run_command: runs it, without the mark of `action.command`; null if it cannot run now, needs an override or a
-            choice between two definitions, or another item of the list has the same command.
         resolve_command: records that it was done or, with the reason `repeats_period`, that it is not needed; null
             while it cannot be resolved, or its upstream is running.
-        action: `run_command` as fields, with its caution and mark; present if there is one.
+        action: the command that runs it, with its caution and mark; absent if it cannot run now, needs an override or a
+            choice between two definitions, or another item of the list has the same command.
         reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
         guidance: `note` without the reasons.
         params: of a manual run, in lists; absent if the caller may not read its evidence.
@@ -56,7 +55,6 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     reason: str | None = None
     may_have_run: bool = False
     note: str = ""
-    run_command: str | None = None
     resolve_command: str | None = None
     action: ActionForm | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] = ()
@@ -73,7 +71,7 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
 
     def without_command(self, guidance: str) -> Self:
         """Return it with other guidance in place of the command that runs it."""
-        form = replace(self, run_command=None, action=UNSET, guidance=guidance)
+        form = replace(self, action=UNSET, guidance=guidance)
         return form.with_note(describe_reasons(self.reasons))
 
     @property
@@ -83,18 +81,16 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
 
     @property
     def offered_command(self) -> str | None:
-        """The command to print. Voters before 0.8.0 send no action."""
-        return self.action.command if self.action else self.run_command
+        """The command that runs it, if there is one."""
+        return self.action.command if self.action else None
 
     @property
     def full_note(self) -> str:
-        """What to print before the commands. Voters before 0.8.0 send no action, and miss most reasons for caution."""
-        is_unchecked = self.run_command is not None and not self.action and not self.may_have_run
+        """What to print before the commands."""
         # The printed command resolves the whole range, so one effect must not pass for all.
         may_be_mixed = self.until is not None and self.may_have_run and self.resolve_command is not None
         scope = _CHECK_EACH.format(self.count) if may_be_mixed else ""
-        sentences = (self.note, UNCHECKED if is_unchecked else "", scope)
-        return " ".join(filter(None, sentences))
+        return " ".join(filter(None, (self.note, scope)))
 
     @property
     def params_text(self) -> str:

@@ -214,7 +214,7 @@ def use_additions_of_0_9(config):
         assert client.get_run(job.wait(WAIT_S).run_id).mark
         (run,) = client.runs(outstanding=True, **SHOP)
         action = run.outstanding.action
-        assert action.command == f"{run.outstanding.run_command} --as-of {action.mark}"
+        assert action.command.endswith(f" --as-of {action.mark}")
         command = [sys.executable, "-P", "-m", *shlex.split(action.command), "--config", config]
         for exit_code in (0, 1):
             assert subprocess.run(command, check=False).returncode == exit_code

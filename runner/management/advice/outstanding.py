@@ -165,7 +165,6 @@ def describe(
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
         guidance=_sentences(_note_shift(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
-        run_command=action.unmarked_command if action else None,
         action=action or UNSET,
     )
     command = resolve_command(db, record, "not_needed" if form.is_surplus else "done")

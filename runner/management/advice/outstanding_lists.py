@@ -47,7 +47,7 @@ class OutstandingPage:
         self._selection = selection
         self._keys = {key_of(row) for row in rows if is_outstanding(row)}
         self._start = min(self._keys, default=None)
-        self._commands: set[str | None] = set()
+        self._commands: set[str] = set()
 
     def describe(self, record: Run | SkipRange) -> OutstandingForm | UnsetType:
         """Describe a row if it is outstanding, without its command if another item has that."""
@@ -57,17 +57,17 @@ class OutstandingPage:
             return form
         work = _record_run_by(self._db, form.action) or record
         has_own_item = work.schedule_id != record.schedule_id and key_of(work) in self._keys
-        if not has_own_item and self._claim(form.run_command, work):
+        if not has_own_item and self._claim(form.action.unmarked_command, work):
             return form
         return form.without_command(f"{form.guidance} {_ELSEWHERE}".lstrip())
 
-    def _claim(self, command: str | None, work: Run | SkipRange) -> bool:
+    def _claim(self, command: str, work: Run | SkipRange) -> bool:
         """Note that the list has a command, and return whether no earlier item had it."""
         if command in self._commands:
             return False
         self._commands.add(command)
         earlier = map(self._describe_alone, self._earlier_records(work))
-        return not any(form and form.run_command == command for form in earlier)
+        return not any(form and form.action and form.action.unmarked_command == command for form in earlier)
 
     def _earlier_records(self, work: Run | SkipRange) -> Iterator[Run | SkipRange]:
         """Yield the records on earlier pages that may be this work, or wait for it."""

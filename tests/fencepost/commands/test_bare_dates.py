@@ -3,6 +3,7 @@
 import pytest
 
 from fencepost.errors import Exit
+from tests.support.item_commands import command_of
 from tests.support.required import BANK, Site, schedule, site_with
 
 DAY = 24 * 60
@@ -36,7 +37,7 @@ async def test_a_resolution_names_the_last_day_and_its_bounds_keep_that_day_from
     assert "2026-01-04" not in printed.out, "the date keeps its meaning"
     assert (await site.cli(RESOLVE.format(whole_days(printed.err)))).err == ""
     for item in await site.items():
-        await site.cli(item["run_command"])
+        await site.cli(command_of(item))
     assert days_paid(site) == [1, 5]
 
 

@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
 from tests.fencepost.console.test_bulk_actions import hidden_fields
 from tests.support.console import console
+from tests.support.item_commands import command_of
 from tests.support.required import DAY_MS, attest, schedule, site_with
 
 
@@ -180,7 +181,7 @@ async def test_it_is_outstanding_after_an_undo_once_the_upstream_has_finished(su
     await chain.resolve("--undo")
     items = await chain.outstanding()
     assert (chain.work(), set(items)) == ((0, 0), {"payout", "receipt"})
-    (command,) = (each["action"]["command"] for each in items.values() if each["run_command"])
+    (command,) = (each["action"]["command"] for each in items.values() if command_of(each))
     await chain.paste(command)
     assert (chain.work(), await chain.outstanding()) == ((1, 1), {})
 
@@ -213,7 +214,7 @@ async def test_an_undo_does_not_hide_that_a_restore_may_have_lost_its_run():
     attest(chain.site, chain.load)
     await chain.resolve("--undo")
     item = (await chain.outstanding())["payout"]
-    assert (item["may_have_run"], item["run_command"]) == (True, None)
+    assert (item["may_have_run"], command_of(item)) == (True, None)
 
 
 async def test_an_upstream_that_outlasts_the_resolutions_retention_starts_no_payment():

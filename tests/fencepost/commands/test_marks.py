@@ -432,8 +432,7 @@ async def test_every_interface_prints_the_same_command_with_a_mark(verb):
     run_id = site.fail(site.due(1)) if verb == "rerun" else site.skip(1, 1)
     (item,) = await site.items()
     command = item["action"]["command"]
-    assert re.fullmatch(re.escape(item["run_command"]) + r" --as-of g1r\d+", command)
-    assert "--as-of" not in item["run_command"]
+    assert re.fullmatch(rf"fencepost {verb} .* --as-of g1r\d+", command)
     for line in ("status", "runs --outstanding", f"show {run_id}" if run_id else "why demo/payout"):
         assert await printed(site, line) == [command], line
     conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))

@@ -10,6 +10,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support.bank import Bank
 from tests.support.deployments import advised_keys, hourly
+from tests.support.item_commands import command_of
 from tests.support.occurrences import hour_of
 
 DAILY, MONTHLY = {"id": "payout", "per": "day"}, {"id": "payout", "per": "month"}
@@ -72,7 +73,7 @@ def test_each_of_several_later_starts_makes_its_own_first_day_outstanding(bank, 
     bank.advance(hour_of("2026-01-08T12:00Z"))
     assert sorted(outstanding(bank)) == [(f"{day}T06:00", "period_omitted") for day in days(3, 5, 7)]
     for each in bank.outstanding():
-        bank.paste(f"`{each['run_command']}`")
+        bank.paste(f"`{command_of(each)}`")
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3, 5, 7), [])
 
 
@@ -485,7 +486,7 @@ def test_an_early_run_settles_its_day_of_a_longer_outage(bank, has_dependant):
     items = [(each["schedule"], each["at"][5:10], each["count"]) for each in bank.outstanding()]
     assert [each[1:] for each in items if each[0] == "tick"] == [("01-03", 3)]
     assert (("01-02T06:00", "upstream_settled") in outstanding(bank)) == has_dependant
-    for command in {each["run_command"]: None for each in bank.outstanding() if each["run_command"]}:
+    for command in {command_of(each): None for each in bank.outstanding() if command_of(each)}:
         bank.paste(f"`{command}`")
     assert (sorted(bank.dates), outstanding(bank)) == (sorted(days(1, 2, 3, 4, 5) * (1 + len(others))), [])
 
@@ -511,7 +512,7 @@ def test_an_early_run_settles_its_day_of_the_longest_range_that_a_plan_has(bank,
     bank.deploy(file=[payment(EARLY, once, **settings)])
     items = bank.outstanding()
     for each in items:
-        bank.paste(f"`{each['run_command']}`")
+        bank.paste(f"`{command_of(each)}`")
     assert (bank.dates.count("01-02"), items[0]["at"][5:10], sum(each["count"] for each in items)) == (1, "01-03", 127)
 
 

@@ -18,6 +18,7 @@ from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import Accept
 from tests.support import incident
 from tests.support.billing import guide_command
+from tests.support.item_commands import command_of
 from tests.support.management import RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, Site, schedule, site_with
 
@@ -113,7 +114,7 @@ async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wa
     assert printed.count("is 3 h 0 m old") == 1, printed
     assert "If a run submitted jobs after the backup, its rerun repeats them" in printed
     assert all(each in printed for each in (*payments, cancelled, finished, "demo/job:pay/1"))
-    assert {each["run_command"] for each in await site.items()} == {None}
+    assert {command_of(each) for each in await site.items()} == {None}
 
     await site.post("/v1/resolve", {"run_id": resolved, "outcome": "done"})
     await site.apply(schedule("edited", idempotent=False))

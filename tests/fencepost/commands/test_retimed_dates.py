@@ -186,7 +186,7 @@ def test_a_name_that_is_reused_for_another_payment_gets_the_backfill(bank, advis
     assert "they differ in command.argv" in alert
     assert "january" not in alert  # a page has no arguments
     assert re.search(r"separate payment\? This work may already be done[^`]+`fencepost backfill", alert)
-    assert (item.get("run_command"), item.get("action")) == (None, None)
+    assert "action" not in item
     bank.paste(warning if adviser == "apply" else alert)
     bank.paste(warning)  # it has no mark, but a second paste must still pay nothing
     assert (bank.dates, bank.outstanding()) == (["01-29", "02-26"], [])

@@ -13,21 +13,19 @@ import pytest
 from msgspec import convert
 
 import fencepost.testing
-from fencepost.cli import outstanding_text
 from fencepost.cli.change_text import format_outcome
 from fencepost.cli.output import plain
 from fencepost.client.results import Result
 from fencepost.conditions import find_conditions
 from fencepost.errors import Exit
 from fencepost.models.cluster import StatusForm
-from fencepost.models.common import UNCHECKED
-from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.recovery import HostAttested
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
 from tests.support.console import console
+from tests.support.item_commands import command_of
 from tests.support.management import RECOVERY
 from tests.support.pages import page_text
 from tests.support.required import BANK, DAY_MS, JOB, schedule, site_with
@@ -86,7 +84,7 @@ class Advice:
 async def advice(site):
     """Return the advice, after checking that every interface prints the same caution before the same command."""
     (item,) = await site.items()
-    command, caution = (item["action"]["command"], item["action"]["caution"]) if item["run_command"] else (None, None)
+    command, caution = (item["action"]["command"], item["action"]["caution"]) if command_of(item) else (None, None)
     (condition,) = (
         each
         for each in find_conditions(convert(await site.get("/v1/status"), StatusForm))
@@ -196,7 +194,7 @@ async def test_of_two_declined_runs_for_one_day_only_one_has_no_caution(is_daily
         run_id = site.due(six(0)) if is_scheduled else await trigger()
         site.report(site.launch(run_id), succeeded=False, reason="exit", exit_code=75, ended_ms=site.clock.now_ms)
     items = await site.items()
-    (safe,) = (each["run_command"] for each in items if each["action"]["caution"] is None)
+    (safe,) = (command_of(each) for each in items if each["action"]["caution"] is None)
     assert [each["may_have_run"] for each in items] == [False, False]
     assert await bank.paste(safe) == {0: 1}
 
@@ -275,7 +273,7 @@ async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_mis
         await bank.trigger()
     key = site.key()
     for _ in range(2):  # the retry of a lost response warns too
-        printed = await site.cli(f"{item['run_command']} --key {key}")
+        printed = await site.cli(f"{command_of(item)} --key {key}")
         assert (printed.code, "warnings" in printed.out) == (Exit.DONE, is_triggered)
         assert ("a manual run succeeded at 2026-01-01T07:00:00Z" in printed.out) is is_triggered
     if is_triggered and not is_missed:
@@ -464,7 +462,7 @@ async def test_no_backfill_is_printed_for_days_that_are_excluded_since(excluded)
     site, bank = await bank_with()
     site.skip(six(0), six(2), every=DAY)
     await site.apply(daily(exclude=[f"2026-01-0{day + 1}" for day in excluded]))
-    while commands := [each["run_command"] for each in await site.items() if each["run_command"]]:
+    while commands := [command_of(each) for each in await site.items() if command_of(each)]:
         before = bank.paid.total()
         await bank.paste(commands[0])
         assert bank.paid.total() > before, "the command did nothing"
@@ -634,12 +632,3 @@ async def test_the_console_warns_before_it_acts():
         for path in ("", "runs?outstanding=true", "schedules/demo/payout", f"runs/{failed}", html.unescape(button)):
             assert "A manual run succeeded at" in await browser.get(path), path
         assert 'name="current" value="true" checked' in await browser.get(html.unescape(button))
-
-
-async def test_the_command_of_an_older_voter_gets_the_default_caution():
-    site, _ = await bank_with()
-    site.skip(six(0), six(0))
-    (item,) = await site.items()
-    del item["action"]
-    line, command, *_ = outstanding_text.items([convert(item, OutstandingForm)])
-    assert (line.endswith(UNCHECKED), command.strip()) == (True, item["run_command"])

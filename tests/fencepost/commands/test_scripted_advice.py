@@ -13,6 +13,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import RETENTION_MS
 from fencepost.runner.management.advice.edit_history import MAX_EDITS
+from tests.support.item_commands import command_of
 from tests.support.pages import page_text
 from tests.support.required import schedule, site_with
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
@@ -26,12 +27,12 @@ def paying(batch, name="payout", command=None, **settings):
 
 
 async def run_script(site):
-    """Do as a script for 0.7.0 does, which knows no cautions. Return the work that ran."""
+    """Do as a script does that ignores cautions. Return the work that ran."""
     rows = json.loads((await site.cli("runs --outstanding --json")).out)
     done = []
     for item in (row["outstanding"] for row in rows):
-        if item["run_command"] and not item["may_have_run"]:
-            assert (await site.cli(item["run_command"])).code is Exit.DONE
+        if command_of(item) and not item["may_have_run"]:
+            assert (await site.cli(command_of(item))).code is Exit.DONE
             done += site.work()
     return done
 
@@ -45,7 +46,7 @@ def target_of(site, run_id):
 async def test_a_dependant_does_not_rerun_an_upstream_that_was_cut_off(is_required):
     site = await site_with(schedule(required=is_required), RECEIPT)
     site.report(site.launch(site.due(1)), succeeded=False, reason="timeout", ended_ms=site.clock.now_ms)
-    assert any(each["run_command"] for each in await site.items())
+    assert any(command_of(each) for each in await site.items())
     assert await run_script(site) == []
 
 
@@ -65,7 +66,7 @@ async def test_one_item_of_a_list_has_the_command_of_a_chain(is_missed, is_requi
     others = (RECEIPT, schedule("ledger", after="payout"), schedule("mail", after="receipt"))
     site = await site_with(schedule(required=is_required), *others)
     site.skip(1, 1) if is_missed else site.fail(site.due(1))
-    (carrier,) = (each for each in await site.items() if each["run_command"] or "action" in each)
+    (carrier,) = (each for each in await site.items() if "action" in each)
     assert (carrier["schedule"] == "payout") is is_required
     for options in ("--limit 1", "--limit 2", "--schedule demo/mail", "--not demo/payout --limit 1"):
         items, cursor = [], [""]
@@ -73,7 +74,7 @@ async def test_one_item_of_a_list_has_the_command_of_a_chain(is_missed, is_requi
             printed = await site.cli(f"runs --outstanding --json {options} {cursor[0]}")
             items += [row["outstanding"] for row in json.loads(printed.out)]
             cursor = re.findall(r"--before \S+", printed.err)
-        assert [each["run_command"] for each in items if each["run_command"]] == [carrier["run_command"]], options
+        assert [command_of(each) for each in items if command_of(each)] == [command_of(carrier)], options
     assert sorted(await run_script(site)) == [("ledger", 1), ("mail", 1), ("payout", 1), ("receipt", 1)]
 
 
@@ -102,7 +103,7 @@ async def test_current_is_not_offered_if_it_would_be_refused():
     site.fail(site.due(1))
     await site.apply({key: value for key, value in schedule().items() if key != "command"} | {"call": {"task": "pay"}})
     (item,) = await site.items()
-    assert (item["run_command"], "(command, call), but this run can only repeat" in item["note"]) == (None, True)
+    assert (command_of(item), "(command, call), but this run can only repeat" in item["note"]) == (None, True)
     (command,) = re.findall(RERUN, item["note"])
     assert (await site.cli(command)).code is Exit.DONE
 
@@ -129,7 +130,7 @@ async def test_a_backfill_has_a_caution_only_for_times_before_an_edit(is_renamed
     before, after = await site.items()
     assert before["action"]["caution"].startswith("The schedule has been edited since (command.argv); check")
     assert (before["may_have_run"], after["action"]["caution"]) == (False, None)
-    assert "edited since (command.argv)" in (await site.cli(f"{before['run_command']} --dry-run")).out
+    assert "edited since (command.argv)" in (await site.cli(f"{command_of(before)} --dry-run")).out
 
 
 @pytest.mark.parametrize("hidden_by", ["other edits", "a deletion", "age"])

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.outstanding import Effect, Outcome, decide
 from fencepost.worker.protocol import ConfirmStopped
+from tests.support.item_commands import command_of
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, JOB, MINUTE_MS, Site, attest, schedule, site_with
 
@@ -47,9 +48,9 @@ async def test_a_failure_outlasts_other_successes_and_ends_with_its_own():
     site.succeed(site.due(2))
     (item,) = await site.items()
     assert (item["run_id"], item["may_have_run"]) == (failed, False)
-    await site.follow(item["run_command"])
+    await site.follow(command_of(item))
     (item,) = await site.items()
-    assert (item["state"], item["run_command"], item["resolve_command"]) == ("Pending", None, None)
+    assert (item["state"], command_of(item), item["resolve_command"]) == ("Pending", None, None)
     assert site.work() == [("payout", 1)]
     assert await site.items() == []
 
@@ -81,7 +82,7 @@ async def test_it_survives_a_cancelled_rerun_and_every_change_of_its_schedule():
     site.prune(400 * DAY_MS)
     assert await site.summary() == [("pay", 1, 1, "exit"), ("pay", 2, 1, "missed_window")]
     for item in await site.items():
-        assert item["run_command"] is None
+        assert command_of(item) is None
         await site.follow(item["resolve_command"])
     assert await site.items() == []
 
@@ -114,7 +115,7 @@ async def test_a_backfilled_skip_stays_outstanding_until_it_succeeds():
     expected = [("payout", 1, 2, "missed_window"), ("payout", 3, 1, "Cancelled"), ("payout", 4, 2, "missed_window")]
     assert await site.summary() == expected
     for item in await site.items():
-        await site.follow(item["run_command"])
+        await site.follow(command_of(item))
     assert site.work() == [("payout", n) for n in range(1, 6)]
     assert await site.items() == []
 
@@ -122,7 +123,7 @@ async def test_a_backfilled_skip_stays_outstanding_until_it_succeeds():
 async def test_a_range_that_is_too_long_for_one_backfill_gets_a_shorter_command():
     site = await site_with()
     site.skip(1, 1_500)
-    assert len((await site.follow((await site.items())[0]["run_command"]))["runs"]) == 100
+    assert len((await site.follow(command_of((await site.items())[0])))["runs"]) == 100
 
 
 async def test_a_resolution_closes_only_its_own_occurrences_and_can_be_undone():
@@ -145,7 +146,7 @@ async def test_a_released_run_needs_an_attestation_first():
     site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
     site.prune(400 * DAY_MS)
     (item,) = await site.items()
-    assert (item["may_have_run"], item["run_command"], item["resolve_command"]) == (True, None, None)
+    assert (item["may_have_run"], command_of(item), item["resolve_command"]) == (True, None, None)
     attest(site, run_id)
     (item,) = await site.items()
     assert (item["state"], item["may_have_run"]) == ("Quiesced", True)
@@ -168,10 +169,10 @@ async def test_a_withdrawn_rerun_stays_outstanding_and_is_not_offered_again():
     site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
     site.clock.now_ms += DAY_MS
     attest(site, run_id)
-    await site.follow((await site.items())[0]["run_command"])
+    await site.follow(command_of((await site.items())[0]))
     site.finish(run_id, succeeded=True)
     (item,) = await site.items()
-    assert (item["state"], item["may_have_run"], item["run_command"]) == ("Quiesced", True, None)
+    assert (item["state"], item["may_have_run"], command_of(item)) == ("Quiesced", True, None)
 
 
 async def test_earlier_history_is_outstanding_only_if_its_rerun_fails():
@@ -204,7 +205,7 @@ async def test_a_missed_webhook_is_delivered_by_its_command():
     site.skip(2, 3)
     site.prune(400 * DAY_MS)
     for item in await site.items():
-        await site.follow(item["run_command"])
+        await site.follow(command_of(item))
     assert site.work() == [("payout", 1), ("payout", 2), ("payout", 3)]
     assert await site.items() == []
 

@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from tests.support.item_commands import command_of
 from tests.support.management import decoded
 from tests.support.required import chain, schedule, site_with
 
@@ -12,12 +13,12 @@ async def test_a_failure_is_recorded_down_the_whole_chain():
     site = await site_with(*chain())
     failed = site.fail(site.due(1, "load"))
     (item,) = await site.items()
-    assert (item["schedule"], item["reason"], item["run_command"]) == (
+    assert (item["schedule"], item["reason"], command_of(item)) == (
         "payout",
         "not_succeeded",
         f"fencepost rerun {failed}",
     )
-    await site.follow(item["run_command"])
+    await site.follow(command_of(item))
     site.succeed(failed)
     assert len(await site.items()) == 1
     assert site.work() == [("check", 1), ("payout", 1)]
@@ -50,9 +51,9 @@ async def test_a_skipped_range_is_copied_and_follows_a_partial_backfill():
     assert site.work() == [("load", 5), ("check", 5), ("payout", 5)]
     assert [(minute, count) for _, minute, count, _ in await site.summary()] == [(3, 2), (6, 2), (8, 1)]
     first, second, third = await site.items()
-    await site.follow(first["run_command"])
+    await site.follow(command_of(first))
     await site.follow(second["resolve_command"])
-    await site.follow(third["run_command"])
+    await site.follow(command_of(third))
     assert [minute for name, minute in site.work() if name == "payout"] == [3, 4, 8]
     assert await site.items() == []
 
@@ -67,7 +68,7 @@ async def test_a_paused_dependant_is_excused_only_for_what_the_pause_stops():
     site.work()
     await site.named("/v1/enable")
     assert await site.summary() == [("payout", 1, 1, "not_succeeded")]
-    await site.follow((await site.items())[0]["run_command"])
+    await site.follow(command_of((await site.items())[0]))
     assert site.work() == [("payout", 1)]
 
 
@@ -82,11 +83,11 @@ async def test_an_upstream_rerun_is_offered_for_a_dependant_only_if_it_starts_it
     if change == "other upstream and back":
         await site.apply(schedule(after="load"))
     (item,) = await site.items()
-    assert (item["run_command"], "It then needs a backfill" in item["note"]) == (None, True)
+    assert (command_of(item), "It then needs a backfill" in item["note"]) == (None, True)
     await site.post("/v1/rerun", {"run_id": failed})
     assert site.work() == [("load", 1)]
     await site.named("/v1/enable")
-    await site.follow((await site.items())[0]["run_command"])
+    await site.follow(command_of((await site.items())[0]))
     assert site.work() == [("payout", 1)]
 
 
@@ -114,7 +115,7 @@ async def test_cluster_version_9_resolves_no_dependant_while_its_upstream_runs_a
     else:
         site.skip(1, 1, name="load")
     (item,) = await site.items()
-    await site.follow(item["run_command"])
+    await site.follow(command_of(item))
     assert (await site.items())[0]["resolve_command"] is None
     span = {"namespace": "demo", "name": "payout", "from": site.at(1), "to": site.at(1), "outcome": "done"}
     assert decoded(await site.send("/v1/resolve/range", span))["code"] == "awaits_upstream"
@@ -136,7 +137,7 @@ async def test_a_failed_backfill_from_before_the_chain_leaves_its_required_end_o
     assert [minute for name, minute in site.work() if name == "payout"] == [-3, -1]
     (item,) = await site.items()
     assert (item["schedule"], item["at"]) == ("payout", site.at(-2))
-    await site.follow(item["run_command"])
+    await site.follow(command_of(item))
     assert site.work() == [("load", -2), ("check", -2), ("payout", -2)]
     assert await site.items() == []
 

@@ -5,6 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from tests.support.item_commands import command_of
 from tests.support.management import decoded
 from tests.support.required import Site, operation_for, schedule, site_with
 
@@ -102,7 +103,7 @@ async def test_a_retiming_records_every_time_that_it_leaves_out_for_a_required_d
     await site.apply(schedule("load", cron="0 6,8 * * *", required=False))
     assert await site.summary() == [("payout", hour * 60, 1, "not_succeeded") for hour in (30, 32)]
     for item in await site.items():
-        await site.follow(item["run_command"])
+        await site.follow(command_of(item))
     assert sorted(site.work()) == [(name, hour * 60) for name in ("load", "payout") for hour in (30, 32)]
 
 
@@ -112,4 +113,4 @@ async def test_a_left_out_day_may_have_run_once_the_retiming_is_rolled_back():
     site.clock.now_ms = site.at_ms(36 * 60)
     await site.apply(schedule(cron="0 6 * * *"))
     await site.post("/v1/apply", {"schedules": [schedule(cron="0 18 * * *")]}, force="true")
-    assert [(each["may_have_run"], each["run_command"]) for each in await site.items()] == [(True, None)]
+    assert [(each["may_have_run"], command_of(each)) for each in await site.items()] == [(True, None)]

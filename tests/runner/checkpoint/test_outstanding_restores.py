@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindCloc
 from fencepost.runner.checkpoint.tables import attestable
 from fencepost.runner.management.api.resources.recovery import list_attestable
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
+from tests.support.item_commands import command_of
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, JOB, Site, attest, operation_for, schedule, site_with
 
@@ -33,7 +34,7 @@ async def test_after_a_restore_it_may_have_run_and_no_command_runs_it():
     site.live.machine.clear_caches()
     site.skip(3, 4, "restored")
     items = await site.items()
-    assert [(each["may_have_run"], each["run_command"]) for each in items] == [(True, None)] * 3
+    assert [(each["may_have_run"], command_of(each)) for each in items] == [(True, None)] * 3
     for item in items:
         assert "may have run" in item["note"]
         await site.follow(item["resolve_command"])
@@ -135,7 +136,7 @@ async def test_a_rewind_keeps_the_period_that_a_retimed_schedule_missed(is_upstr
     for name in ("payout", "load") if is_upstream_required else ("payout",):
         first, rest = (each for each in items if each["schedule"] == name)
         assert (first["at"], first["count"]) == (site.at(1), 1)
-        assert (rest["reason"], rest["count"], rest["run_command"]) == ("unknown_times", 4, None)
+        assert (rest["reason"], rest["count"], command_of(rest)) == ("unknown_times", 4, None)
         assert rest["at"] < site.at(2) < site.at(5) < rest["until"] < site.at(6)
         assert "estimate" in rest["note"]
         # Its bounds are no occurrences, so nothing may run them.

@@ -8,10 +8,11 @@ import pytest
 from bench.scenarios import outstanding as benchmark
 from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.tables import queries
+from tests.support.item_commands import command_of
 from tests.support.required import DAY_MS, JOB, MINUTE_MS, chain, schedule, site_with
 
 
-@pytest.mark.parametrize("closes_with", ["run_command", "resolve_command"])
+@pytest.mark.parametrize("closes_with", ["action", "resolve_command"])
 async def test_upstream_records_are_kept_while_required_work_waits_for_them(closes_with):
     site = await site_with(*chain(keep=1))
     failed = site.fail(site.due(1, "load"))
@@ -24,9 +25,9 @@ async def test_upstream_records_are_kept_while_required_work_waits_for_them(clos
     site.prune(400 * DAY_MS)
     assert site.run_ids() == {failed}
     for item in await site.items():
-        await site.follow(item[closes_with])
+        await site.follow(command_of(item) if closes_with == "action" else item[closes_with])
     paid = [minute for name, minute in site.work() if name == "payout"]
-    assert (sorted(paid), await site.items()) == ([1, 2, 3] if closes_with == "run_command" else [], [])
+    assert (sorted(paid), await site.items()) == ([1, 2, 3] if closes_with == "action" else [], [])
     site.prune(400 * DAY_MS)
     assert (site.run_ids(), site.db.execute("SELECT COUNT(*) FROM skips").fetchone()) == (set(), (0,))
 
@@ -77,7 +78,7 @@ async def test_old_outstanding_work_and_its_dependants_run_without_an_override()
     site.skip(2, 3, name="load")
     site.prune(400 * DAY_MS)
     for item in await site.items():
-        await site.follow(item["run_command"])
+        await site.follow(command_of(item))
     assert sorted(site.work()) == [(name, n) for name in ("check", "load", "payout") for n in (1, 2, 3)]
 
 

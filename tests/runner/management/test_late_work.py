@@ -7,6 +7,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindCloc
 from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
 from fencepost.runner.management.api import late_search
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
+from tests.support.item_commands import command_of
 from tests.support.required import DAY_MS, JOB, MINUTE_MS, chain, schedule, site_with
 
 HOUR_MS = 3_600_000
@@ -99,7 +100,7 @@ async def test_a_backfill_is_late_only_once_its_queue_stops_moving():
     site = await site_with(schedule(required_within="1h"))
     site.skip(1, 5)
     site.clock.now_ms += DAY_MS
-    await site.follow((await site.items())[0]["run_command"])
+    await site.follow(command_of((await site.items())[0]))
     for _ in range(3):
         assert await late_at(site, site.clock.now_ms + 50 * MINUTE_MS) == {}
         site.succeed(site.row().slot_run_id)

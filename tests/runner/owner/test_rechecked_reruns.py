@@ -11,6 +11,7 @@ from fencepost.worker.protocol.task_form import TaskForm
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.plan import Plan
 from tests.support.clock import simulate
+from tests.support.item_commands import command_of
 from tests.support.runner import FakeWorker
 
 NAME = {"namespace": "demo", "name": "pay"}
@@ -78,7 +79,7 @@ def test_no_view_offers_the_rerun_of_attested_work_while_its_worker_lists_it():
         items = [*status["outstanding"], status["outstanding_groups"][0]["latest"]]
         items += [each["outstanding"] for each in views]
         assert len(items) == 6
-        (agreed,) = {(each["run_command"], each["note"]) for each in items}
+        (agreed,) = {(command_of(each), each["note"]) for each in items}
         return agreed
 
     async def scenario(cluster, other_run_id):

@@ -11,6 +11,7 @@ from tests.explore.simulate.jobs.deployment import TIMING, Deployment
 from tests.explore.simulate.operations.cluster import SLOTS, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import START_S, timestamp
+from tests.support.item_commands import unmarked_command_of
 
 DAY_S = 86_400
 _WAITING = re.compile(r"due ([^\s,]+),? waits for run ")
@@ -94,7 +95,7 @@ class ChainScenario(Deployment):
     async def do_backfill_below_resolved(self):
         """Run the work below a resolved occurrence, which nothing else starts."""
         for row in await self.cluster.list_runs(outstanding="true"):
-            command = row["outstanding"]["run_command"] or ""
+            command = unmarked_command_of(row["outstanding"]) or ""
             if not self.oracle.is_made_up(row["scheduled_for"]):
                 continue
             if found := re.match(r"fencepost backfill \w+/(\S+) --from (\S+) --to (\S+)", command):

@@ -13,6 +13,7 @@ from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import TIMING, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import timestamp
+from tests.support.item_commands import unmarked_command_of
 
 _COMMAND = re.compile(r"`fencepost ((?:backfill|trigger) [^`]+)`")
 _START = re.compile(r'start = "([^"]+)"')
@@ -138,7 +139,7 @@ class DateScenario(Deployment):
         """Run the command in each item's text or action, or else resolve it."""
         while self._shape["follows_advice"] and (rows := await self.cluster.list_runs(outstanding="true")):
             item = rows[0]["outstanding"]
-            commands = _COMMAND.findall(item.get("note") or "") or filter(None, [item.get("run_command")])
+            commands = _COMMAND.findall(item.get("note") or "") or filter(None, [unmarked_command_of(item)])
             # An occurrence that was left out and then pruned has no command, but a note that refers to `--force`.
             last_resort = re.sub(r"resolve (.*) --done .*", r"backfill \1 --force", item["resolve_command"])
             await self._paste(next(iter(commands), last_resort).removeprefix("fencepost "))

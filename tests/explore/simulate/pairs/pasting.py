@@ -11,6 +11,7 @@ from tests.explore.simulate.pairs.oracle import DEPENDANT, UNFINISHED, UNKNOWN
 from tests.explore.simulate.pairs.precautions import Precaution
 from tests.explore.simulate.pairs.project import NAMESPACE
 from tests.explore.simulate.pairs.resolving import MAX_BACKFILLED, MAX_PRINTED
+from tests.support.item_commands import unmarked_command_of
 
 _COMMAND = re.compile(r"fencepost (?:rerun|backfill|redeliver|trigger) [^`\n]+")
 _SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
@@ -79,10 +80,10 @@ class Paster:
                 fresh = {}  # the other commands may cover the same work
 
     async def run_script(self):
-        """Run each `run_command` whose `may_have_run` is false, as a script for 0.7.0 does. It knows no cautions."""
+        """Run the command of each item whose `may_have_run` is false, as a script does that ignores cautions and marks."""
         listed = await self._interfaces.command("runs --outstanding --json")
-        rows = [each for each in listed.value or () if each["outstanding"]["run_command"]]
-        lines = [each["outstanding"]["run_command"] for each in rows]
+        rows = [each for each in listed.value or () if unmarked_command_of(each["outstanding"])]
+        lines = [unmarked_command_of(each["outstanding"]) for each in rows]
         self._oracle.require(len(set(lines)) == len(lines), f"invariant 34: a list has a command twice: {lines}")
         executions = [each.execution for each in self._oracle.launches()]
         if any(each.completed and each.end == "failed" and not each.saw_stop for each in executions):

@@ -24,6 +24,7 @@ from tests.explore.simulate.pairs.oracle import (
 )
 from tests.explore.simulate.pairs.pager import subject_of
 from tests.explore.simulate.pairs.timetable import DAY_S, Timetable
+from tests.support.item_commands import unmarked_command_of
 
 RACE_S = 0.2
 """An occurrence this close to a change may fall on either side of it."""
@@ -336,8 +337,8 @@ class RequiredWork:
             accounts.due.add(work)  # for when the resolution is undone
 
     def _check_printed_commands(self, row):
-        for key in ("run_command", "resolve_command"):
-            words = (row["outstanding"][key] or "").split()
+        for command in (unmarked_command_of(row["outstanding"]), row["outstanding"]["resolve_command"]):
+            words = (command or "").split()
             overrides = {"--force", "--succeeded", "--delivered", "--despite-alive"}.intersection(words)
             self._oracle.require(not overrides, f"invariant 29: a printed command has an override: {' '.join(words)}")
 

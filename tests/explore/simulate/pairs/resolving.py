@@ -7,6 +7,7 @@ from tests.explore.simulate.operations.timetable import seconds
 from tests.explore.simulate.pairs import interfaces
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, UNFINISHED, UNKNOWN, work_of
 from tests.explore.simulate.pairs.project import NAMESPACE
+from tests.support.item_commands import unmarked_command_of
 
 BECAUSE = "checked with the bank"
 MAX_PRINTED = 6
@@ -101,10 +102,10 @@ class Resolver:
             items = (
                 each["outstanding"] for each in before.outstanding if each["outstanding"]["count"] <= MAX_BACKFILLED
             )
-            item = next((each for each in items if each["run_command"] not in {None, *tried}), None)
+            item = next((each for each in items if unmarked_command_of(each) not in {None, *tried}), None)
             if item is None:
                 return
-            tried.add(line := item["run_command"])
+            tried.add(line := unmarked_command_of(item))
             outcome = await self._run_printed(line.removeprefix("fencepost ").replace("TEXT", "checked"))
             queued = self._queued_by(outcome, await self._scenario.read_history())
             is_waiting = self._scenario.is_waiting_for_workers()

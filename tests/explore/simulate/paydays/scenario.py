@@ -15,6 +15,7 @@ from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.paydays.bank import PAYROLL, PAYSLIPS, Bank, Item, Launch
 from tests.explore.simulate.paydays.terms import Terms
+from tests.support.item_commands import unmarked_command_of
 
 LAST_HOLIDAY = "2030-12-25"
 """Keeps the calendar from being empty, or from running out."""
@@ -79,9 +80,9 @@ class PaydayScenario(CommandLineScenario):
         """Paste the command of each outstanding payday that the cluster is sure of."""
         rows = await self.cluster.list_runs(outstanding="true")
         rows = [row for row in rows if not row["outstanding"]["may_have_run"] and _item_of(row).account == PAYROLL]
-        rows = [row for row in rows if row["outstanding"]["run_command"]][:MAX_PASTED]
+        rows = [row for row in rows if unmarked_command_of(row["outstanding"])][:MAX_PASTED]
         for row in rows:
-            await self._command(*shlex.split(row["outstanding"]["run_command"])[1:])
+            await self._command(*shlex.split(unmarked_command_of(row["outstanding"]))[1:])
         await asyncio.sleep(1)
         await self._let_jobs_finish()
         for row in rows:
