@@ -11,6 +11,8 @@ from select import PIPE_BUF
 from threading import Event
 from typing import Final
 
+from fencepost.backoff import doubling_delays
+
 MAX_LINE_BYTES: Final = PIPE_BUF
 """A write of this size is atomic, so other writers cannot split a line."""
 _MAX_UNREAD_BYTES: Final = 16 * 1024  # a quarter of a default pipe
@@ -48,14 +50,14 @@ class LogSink:
 
     def _write_batch(self, batch: bytes) -> None:
         """Write all bytes, backing off on errors or a slow reader; raise `SinkClosed` if the sink closes first."""
-        delay_s = 0.0
+        delay_s, delays = 0.0, doubling_delays(_MIN_RETRY_S, _MAX_RETRY_S)
         while not self._closed.wait(delay_s):
             with suppress(OSError):  # the reader has exited, or the log's disk is full
                 if batch and self._unread_bytes() < _MAX_UNREAD_BYTES:
                     batch = batch[os.write(self._fd, batch) :]
             if not batch:
                 return
-            delay_s = min(max(2 * delay_s, _MIN_RETRY_S), _MAX_RETRY_S)
+            delay_s = next(delays)
         raise SinkClosed
 
     def _unread_bytes(self) -> int:

@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Final, Protocol
 
+from fencepost.backoff import Backoff
 from fencepost.log import get_logger
 from fencepost.worker.admission.adopter import Adopter
-from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.output_sender import OutputSender
 from fencepost.worker.admission.permit_requests import PermitRequests
@@ -111,7 +111,7 @@ class Worker:
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self.plan, self._siblings = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), siblings
         self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
-        backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
+        backoff = partial(Backoff, randomness.random, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
         self._tasks = set[asyncio.Task[object]]()
         self._permits = PermitRequests(admission, me, backoff())
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)

@@ -15,7 +15,8 @@ from bench.support.figures import MS
 from bench.support.product import POLL_S, SETTLE_S, TIMEOUT_S, Product
 from bench.support.runners import Runners
 from bench.support.table import table
-from fencepost.cluster.storage import checkpoint_db_schema, fsync
+from fencepost import fsync
+from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import Tables, create_disk, read_identity
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint import ops

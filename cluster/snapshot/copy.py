@@ -14,8 +14,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
+from fencepost import fsync
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.storage import checkpoint_db_schema, fsync
+from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.checksum_file import Checksums
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums, read_page_checksums
 from fencepost.cluster.storage.pinned_file import PinnedFile

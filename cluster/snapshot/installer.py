@@ -8,10 +8,10 @@ from typing import Final
 
 import structlog
 
+from fencepost import fsync
 from fencepost.cluster.entry import INITIAL_INDEX
 from fencepost.cluster.errors import REPLACE_DISK, RESTORE, Unfit, fail_stop_on_error
 from fencepost.cluster.snapshot.copy import Copy
-from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 

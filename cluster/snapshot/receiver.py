@@ -9,6 +9,7 @@ from typing import Final
 
 import structlog
 
+from fencepost import fsync
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot.copy import (
@@ -19,7 +20,6 @@ from fencepost.cluster.snapshot.copy import (
     check_copy,
     freeing_in_background,
 )
-from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checksum_file import Checksums
 
 _log = structlog.get_logger("cluster.snapshot")

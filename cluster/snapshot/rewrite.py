@@ -5,10 +5,10 @@ from contextlib import closing
 
 import structlog
 
+from fencepost import fsync
 from fencepost.cluster.errors import fail_stop_on_error
 from fencepost.cluster.snapshot.compaction import Bounds, has_excess_free_pages
 from fencepost.cluster.snapshot.copy import INCOMING
-from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_space import DiskSpace
 from fencepost.cluster.storage.sqlite import enable_shrinking, open_reader

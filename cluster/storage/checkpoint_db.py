@@ -21,6 +21,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from fencepost import fsync
 from fencepost.cluster.entry import (
     COMPARE,
     CONFIGURE,
@@ -35,7 +36,7 @@ from fencepost.cluster.errors import REPLACE_DISK, FailStop, Unfit, fail_stop_on
 from fencepost.cluster.membership import configuration
 from fencepost.cluster.membership.configuration import Configuration
 from fencepost.cluster.ports import Identity, StateMachine
-from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
+from fencepost.cluster.storage import checkpoint_db_schema, wal
 from fencepost.cluster.storage.checkpoint_db_file import (
     QUARANTINE_FILE,
     is_quarantined,

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from fencepost import fsync
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
+from fencepost.cluster.storage import checkpoint_db_schema, wal
 from fencepost.cluster.storage.checksum_file import Checksums, sync_removal
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, unusable_file_error

@@ -19,7 +19,7 @@ from pathlib import Path
 from threading import Lock
 from typing import Final, NamedTuple, TypeAlias
 
-from fencepost.cluster.storage import fsync
+from fencepost import fsync
 
 Checksums: TypeAlias = "array[int]"
 """Checksums indexed by page. A commit record instead has an `ORIGIN` header, then (page, checksum) pairs."""

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from fencepost import fsync
 from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
 from fencepost.cluster.errors import RESTORE, Unfit
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.storage import checkpoint_db_schema, fsync, raft_db_schema
+from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_unmodified, open_writer, unusable_file_error
 from fencepost.manual import cite
 

@@ -13,10 +13,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, Self
 
-from fencepost import linux
+from fencepost import fsync, linux
 from fencepost.cluster.entry import INITIAL_INDEX
 from fencepost.cluster.errors import REPLACE_DISK, Unfit
-from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.rollback import Floor, Mark
 
 FILE_NAME: Final = "raft.mark"

@@ -5,7 +5,7 @@ from typing import Final
 
 import structlog
 
-from fencepost.cluster.storage import fsync
+from fencepost import fsync
 
 FILE_NAME: Final = "retired"
 _WITHOUT_REASON: Final = "this voter's disk was replaced"

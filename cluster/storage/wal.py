@@ -14,7 +14,7 @@ from pathlib import Path
 from threading import RLock
 from typing import Final
 
-from fencepost.cluster.storage import fsync
+from fencepost import fsync
 from fencepost.cluster.storage.page_checksums import FRAME_BYTES, PAGE_BYTES, WAL_HEADER
 from fencepost.cluster.storage.sqlite import BUSY_MS, open_reader, unusable_file_error
 

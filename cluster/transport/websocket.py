@@ -21,6 +21,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
+from fencepost.backoff import Backoff
 from fencepost.cluster import messages
 from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.auth import Principal
@@ -215,11 +216,11 @@ class PeerLinks:
 
     async def _reconnect_forever(self, session: aiohttp.ClientSession, peer: str) -> None:
         """Keep a link to `peer` open, redialling with jittered exponential backoff that resets after a success."""
-        delay_s = self._timing.redial_min_s
+        backoff = Backoff(self._randomness.random, first_s=self._timing.redial_min_s, max_s=self._timing.redial_max_s)
         while True:
-            linked = await self._dial(session, peer)
-            delay_s = self._timing.redial_min_s if linked else min(2 * delay_s, self._timing.redial_max_s)
-            await asyncio.sleep(delay_s * (0.5 + 0.5 * self._randomness.random()))
+            if await self._dial(session, peer):
+                backoff.reset()
+            await asyncio.sleep(backoff.next_delay_s())
 
     async def _call_while_unlinked(self, session: aiohttp.ClientSession, peer: str) -> None:
         """Send our hello to a peer that should dial this voter but does not, since it may be dialling another address.

@@ -30,10 +30,10 @@ from fencepost.cluster.snapshot.stopped_voter import read_log_tail, replay_into
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity, require_disk
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
+from fencepost.fsync import sync_folder
 from fencepost.models.calls import Read
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import format_timestamp, is_job

@@ -15,9 +15,9 @@ from typing import Final, TypeVar
 import msgspec
 
 from fencepost.cluster.membership.addresses import AddressBook, Announcement
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.config.secret_source import SecretSource
+from fencepost.fsync import sync_folder
 from fencepost.log import get_logger
 from fencepost.worker.admission.addresses import UrlOrder, may_learn
 

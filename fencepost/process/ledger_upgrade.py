@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 from http import HTTPStatus
 
+from fencepost.backoff import doubling_delays
 from fencepost.cluster.ports import Clock
 from fencepost.config.files import WorkerConfig
 from fencepost.log import get_logger
@@ -32,7 +33,7 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
     stopped = asyncio.Event()
     on_signal(stopped.set)
     probe = Outputs(VERSION, 0, [], lineage.cluster_id, lineage.generation)
-    delay_s = config.timing.backoff_first_s
+    delays = doubling_delays(config.timing.backoff_first_s, config.timing.backoff_most_s)
     async with open_admission(config, "", clock) as admission:
         while not stopped.is_set():
             try:
@@ -47,6 +48,5 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
                     ) from error
                 _log.warning("waiting for an owner before converting the ledger", why=str(error))
             with suppress(TimeoutError):
-                await asyncio.wait_for(stopped.wait(), delay_s)
-            delay_s = min(2 * delay_s, config.timing.backoff_most_s)
+                await asyncio.wait_for(stopped.wait(), next(delays))
     return not stopped.is_set()

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from fencepost.client.messages import Response
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
+from fencepost.fsync import sync_folder
 from fencepost.models.calls import Change
 from fencepost.models.credentials import ADD_CREDENTIAL, JOIN_CLUSTER, AddCredentialBody, JoinBody
 from fencepost.provisioning.local_worker import FILE_NAME, POOLS, PendingWorker, read_pending, write_request

@@ -17,8 +17,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
-from fencepost.cluster.storage.fsync import sync_file, sync_folder
 from fencepost.errors import Failure
+from fencepost.fsync import sync_file, sync_folder
 from fencepost.provisioning.mounts import give_to_owner, has_only_blank_disks
 
 _IN_USE: Final = frozenset({errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR})

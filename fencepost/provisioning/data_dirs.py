@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.storage.disk_identity import GROWN, LOCK_NAME
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.errors import Failure
+from fencepost.fsync import sync_folder
 from fencepost.provisioning.atomic_files import rename_into_place
 from fencepost.provisioning.mounts import LOST_AND_FOUND, give_to_owner, is_anchored
 

@@ -20,13 +20,13 @@ from urllib.parse import urlsplit
 from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity, require_disk
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
-from fencepost.cluster.storage.fsync import sync_file, sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.config.address import HIGHEST_PORT
 from fencepost.config.files import NodeConfig
 from fencepost.config.layout import CA, CA_KEY
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure, InputError
+from fencepost.fsync import sync_file, sync_folder
 from fencepost.provisioning.atomic_files import replace_file, require_unused_path, write_new
 from fencepost.provisioning.data_dirs import LEAVING, install, is_vacant, move_aside, require_replaceable, workspace
 from fencepost.provisioning.grown_config import GrownConfig, Placement

@@ -7,8 +7,8 @@ from typing import Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.layout import CA, CA_KEY, Layout, certificate_file
+from fencepost.fsync import sync_folder
 from fencepost.provisioning.atomic_files import create_folder, write_new
 from fencepost.provisioning.requirements import require_sqlite
 

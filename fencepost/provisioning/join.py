@@ -13,11 +13,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.invitation import Invitation
 from fencepost.config.layout import CA, SLOTS, certificate_file, tls_line
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure
+from fencepost.fsync import sync_folder
 from fencepost.provisioning.atomic_files import (
     create_folder,
     rename_into_place,

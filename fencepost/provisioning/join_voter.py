@@ -17,13 +17,13 @@ from typing import BinaryIO, Final, Protocol
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import FolderLock, create_disk, replacement_identity
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import load_node
 from fencepost.config.invitation import Invitation
 from fencepost.config.packaged import start_command
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import resolve_path
 from fencepost.errors import Failure, InputError
+from fencepost.fsync import sync_folder
 from fencepost.models.voter_invitations import SEED_PATTERN, VoterFiles
 from fencepost.provisioning import local_worker
 from fencepost.provisioning.atomic_files import replace_file

@@ -34,12 +34,12 @@ from fencepost.cluster.storage.disk_identity import (
     read_identity,
 )
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig, parse_node
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure
+from fencepost.fsync import sync_folder
 from fencepost.manual import cite
 from fencepost.provisioning.data_dirs import finish_moving_aside, install, is_vacant, move_aside, workspace
 from fencepost.provisioning.legacy_disks import REPAIR, LegacyDisk, is_legacy, read_disk, select_history

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.storage.disk_identity import FolderLock, create_disk, replacement_identity
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.config.files import NodeConfig
 from fencepost.config.packaged import start_command
 from fencepost.errors import Failure
+from fencepost.fsync import sync_folder
 from fencepost.provisioning.atomic_files import create_folder
 from fencepost.provisioning.data_dirs import install, is_vacant, move_aside
 from fencepost.provisioning.mounts import is_anchored

@@ -19,8 +19,8 @@ import msgspec
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Identity, PeerStatus, Status
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
-from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
+from fencepost.fsync import sync_folder
 from fencepost.manual import cite
 from fencepost.models.voter_invitations import VoterInvitationForm
 from fencepost.provisioning.atomic_files import replace_file

@@ -36,6 +36,7 @@ from fencepost.worker.protocol import (
     Reports,
 )
 from fencepost.worker.protocol.resources import Resources
+from fencepost.worker.protocol.retry_after import retry_after_ms
 
 MAX_REPLY_BYTES: Final = 136 << 20  # 1,000 claims with targets of at most 128 KiB
 _REPLY_S: Final = 5.0
@@ -336,7 +337,8 @@ def _error_for_response(url: str, status: int, headers: Mapping[str, str], raw: 
     """Return the exception for an error response: ReplyLost if the request may have had an effect, else Rejected."""
     problem = _parse_problem(raw)
     text = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.printable_detail) if part)
-    delay_s = _retry_after_s(headers)
+    delay_ms = retry_after_ms(headers.get("Retry-After"), headers.get("Date"), now_ms=None)
+    delay_s = None if delay_ms is None else min(delay_ms / 1000, _MAX_RETRY_AFTER_S)
     if status >= _SERVER_FAULT and problem.certainty != "not_done":
         return ReplyLost(text, retry_after_s=delay_s)
     return Rejected(text, retry_after_s=delay_s, status=status)
@@ -348,12 +350,6 @@ def _parse_problem(raw: bytes) -> _Problem:
         return msgspec.json.decode(raw, type=_Problem)
     except msgspec.MsgspecError:
         return _Problem()
-
-
-def _retry_after_s(headers: Mapping[str, str]) -> float | None:
-    """Return Retry-After, capped at _MAX_RETRY_AFTER_S; None unless it is an integer number of seconds."""
-    text = headers.get("Retry-After", "")
-    return min(float(text), _MAX_RETRY_AFTER_S) if text.isascii() and text.isdigit() else None
 
 
 async def _read_body(reply: aiohttp.ClientResponse) -> bytes:

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Final, NoReturn
 
+from fencepost.backoff import doubling_delays
 from fencepost.failover.aio import watching
 from fencepost.failover.probe import OWNER_PATH, OwnerView
 from fencepost.failover.selector import VoterSelector
@@ -132,7 +133,7 @@ class OwnerFinder:
             await asyncio.sleep(MIN_WATCH_PAUSE_S)
 
     async def _watch(self) -> NoReturn:
-        pause_s = MIN_WATCH_PAUSE_S
+        pauses = doubling_delays(MIN_WATCH_PAUSE_S, MAX_WATCH_PAUSE_S)
         while True:
             await self._wait_until_settled()
             url = self._url_to_watch()
@@ -143,13 +144,12 @@ class OwnerFinder:
             self._last_follower = None if view is None or view.owner is None else url
             if view is not None and view.owner is not None and view.term > self._term:
                 self._record_new_term(url, view)
-                pause_s = MIN_WATCH_PAUSE_S
+                pauses = doubling_delays(MIN_WATCH_PAUSE_S, MAX_WATCH_PAUSE_S)
             elif view is None or view.owner is None:
                 self.selector.record_failure(url)  # watch at another one
             if self.selector.mono_s() - sent_s > MAX_WATCH_PAUSE_S:
-                pause_s = MIN_WATCH_PAUSE_S
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, MAX_WATCH_PAUSE_S)  # older and overloaded voters answer at once
+                pauses = doubling_delays(MIN_WATCH_PAUSE_S, MAX_WATCH_PAUSE_S)
+            await asyncio.sleep(next(pauses))  # older and overloaded voters answer at once
 
     def _url_to_watch(self) -> str:
         in_use, *others = self.candidates()

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 
-from fencepost.worker.admission.backoff import Backoff
+from fencepost.backoff import Backoff
 from fencepost.worker.admission.batch import Batches
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS

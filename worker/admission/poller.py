@@ -8,9 +8,9 @@ from typing import Final, NamedTuple, Protocol
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.backoff import Backoff
 from fencepost.log import get_logger
 from fencepost.worker.admission.adopter import Adopter
-from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch_window import BatchWindow
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.held_listing import HeldListing

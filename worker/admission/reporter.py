@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
+from fencepost.backoff import Backoff
 from fencepost.log import get_logger
 from fencepost.worker.admission.abandoned_offers import settle_offers
-from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import Batches
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.offer_exchange import OfferExchange, OfferHolder

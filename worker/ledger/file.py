@@ -28,6 +28,7 @@ from zlib import crc32
 
 import msgspec
 
+from fencepost.fsync import sync_folder
 from fencepost.full_disk import full_disk_advice
 from fencepost.log import get_logger
 from fencepost.worker.errors import DataDirLocked, LedgerBroken, Unfit
@@ -135,7 +136,9 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: b
             on_failure.callback(db.close)
             opened = _initialize_and_load(db, locks, worker, randomness)
             (data_dir / SUSPECT).unlink(missing_ok=True)  # the check that it requested has passed
-            _sync_folder(data_dir)
+            # Both the ledger and its directory may be new, and would vanish in a power loss.
+            sync_folder(data_dir)
+            sync_folder(data_dir.parent)
         except msgspec.ValidationError as fault:
             # The row passed its checksum, so it is not corrupt, and skipping it would discard real evidence.
             raise Unfit(f"{path} contains an attempt from a newer version ({fault}): run that version") from fault
@@ -449,13 +452,3 @@ def _migrate(db: sqlite3.Connection) -> None:
         db.execute("ALTER TABLE attempt ADD COLUMN sum INTEGER")
     flag_live_attempts(db)
     db.execute(f"PRAGMA user_version = {FORMAT}")
-
-
-def _sync_folder(folder: Path) -> None:
-    """Fsync a directory and its parent. Both the ledger and the directory may be new, and vanish in a power loss."""
-    for directory in (folder, folder.parent):
-        handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)

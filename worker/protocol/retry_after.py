@@ -11,21 +11,23 @@ from fencepost.worker.protocol import MAX_RETRY_AFTER_MS
 _SECONDS: Final = re.compile(r"[0-9]+(\.[0-9]*)?")
 
 
-def retry_after_ms(text: str | None, date: str | None, *, now_ms: int) -> int | None:
+def retry_after_ms(text: str | None, date: str | None, *, now_ms: int | None) -> int | None:
     """Parse `Retry-After`, capped at `MAX_RETRY_AFTER_MS`; return None if it is absent or invalid.
 
     Args:
         text: a number of seconds or an HTTP date.
         date: the response's `Date` header, so that a date is compared with the server's own clock.
+        now_ms: takes the place of a missing `date`. Without either, a date in `text` is ignored.
     """
     text = (text or "").strip()
     if _SECONDS.fullmatch(text):
         return ceil(min(float(text) * 1000, MAX_RETRY_AFTER_MS))
     until_ms = _parse_http_date_ms(text)
-    if until_ms is None:
+    sent_ms = _parse_http_date_ms(date or "")
+    from_ms = now_ms if sent_ms is None else sent_ms
+    if until_ms is None or from_ms is None:
         return None
-    from_ms = _parse_http_date_ms(date or "")
-    return max(0, min(until_ms - (now_ms if from_ms is None else from_ms), MAX_RETRY_AFTER_MS))
+    return max(0, min(until_ms - from_ms, MAX_RETRY_AFTER_MS))
 
 
 def _parse_http_date_ms(text: str) -> int | None:

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from fencepost import fsync
 from fencepost.cluster.entry import Entry, encode_version_raise
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot import copy as snapshot_copy
 from fencepost.cluster.snapshot.copy import Copy, InvalidCopy, check_copy, make_copy
 from fencepost.cluster.snapshot.installer import install_steps, recover_stores
-from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.raft_db import LogStore

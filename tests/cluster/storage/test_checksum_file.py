@@ -6,9 +6,10 @@ from contextlib import closing
 import pytest
 from structlog.testing import capture_logs
 
+from fencepost import fsync
 from fencepost.cluster.entry import Entry
 from fencepost.cluster.errors import FailStop, Unfit
-from fencepost.cluster.storage import checksum_file, fsync
+from fencepost.cluster.storage import checksum_file
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from tests.explore.raft_faults.power import up_to, write_out, zero_filled

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from fencepost import fsync
 from fencepost.cluster.errors import FailStop, Unfit
-from fencepost.cluster.storage import fsync, raft_db_schema
+from fencepost.cluster.storage import raft_db_schema
 from fencepost.cluster.storage.high_water_mark import MarkFile
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.rollback import Floor, Mark

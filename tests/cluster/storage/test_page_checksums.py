@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.storage import fsync, page_checksums, wal
+from fencepost import fsync
+from fencepost.cluster.storage import page_checksums, wal
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from fencepost.cluster.storage.sqlite import open_writer
 

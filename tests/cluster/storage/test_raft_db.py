@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
+from fencepost import fsync
 from fencepost.cluster.entry import CONFIGURE, NO_OP, Change, Entry, encode_change
 from fencepost.cluster.errors import FailStop, Unfit
-from fencepost.cluster.storage import fsync, raft_db, raft_db_schema
+from fencepost.cluster.storage import raft_db, raft_db_schema
 from fencepost.cluster.storage.high_water_mark import SLOT_BYTES
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.support.raft import identity

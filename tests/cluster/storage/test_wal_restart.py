@@ -6,7 +6,8 @@ from itertools import product
 
 import pytest
 
-from fencepost.cluster.storage import fsync, wal
+from fencepost import fsync
+from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.sqlite import open_reader, open_writer
 from tests.support.raft import identity

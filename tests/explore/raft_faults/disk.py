@@ -255,7 +255,7 @@ class Disk:
 
 
 class Unsynced:
-    """Stands in for `fencepost.cluster.storage.fsync` where its syncs are left out."""
+    """Stands in for `fencepost.fsync` where its syncs are left out."""
 
     sync_file = staticmethod(lambda _: None)
     sync_folder = sync_file

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
+from fencepost import fsync
 from fencepost.cluster.errors import Applied
-from fencepost.cluster.storage import fsync, wal
+from fencepost.cluster.storage import wal
 from tests.support.database_cleanup import closing_databases
 
 RAFT, RAFT_WAL = "raft.db", "raft.db-wal"

@@ -209,7 +209,9 @@ async def test_kinds_of_failure(handler: Handler, kind: type[RequestFailed], mes
     assert TOKEN.decode() not in str(caught.value) + repr(admission) + str(logs)
 
 
-@pytest.mark.parametrize(("header", "pause_s"), [("7", 7.0), ("9999", 30.0), ("soon", None), ("-1", None)])
+@pytest.mark.parametrize(
+    ("header", "pause_s"), [("7", 7.0), ("0.5", 0.5), ("9999", 30.0), ("soon", None), ("-1", None)]
+)
 async def test_retry_after_is_honored_within_bounds(header: str, pause_s: float | None) -> None:
     handler = answering({"certainty": "not_done"}, 503, **{"Retry-After": header})
     async with voter(handler) as url, HttpAdmission([url], TOKEN) as admission:

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.backoff import doubling_delays
 from fencepost.log import get_logger
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.manifest import attempt_of
@@ -20,11 +21,8 @@ _log = get_logger("worker.pods")
 
 
 def retry_delays() -> Iterator[float]:
-    """Yield exponentially growing, capped delays in seconds, without end."""
-    delay_s = _FIRST_DELAY_S
-    while True:
-        yield delay_s
-        delay_s = min(2 * delay_s, _MAX_DELAY_S)
+    """Return the delays between tries of a Kubernetes request."""
+    return doubling_delays(_FIRST_DELAY_S, _MAX_DELAY_S)
 
 
 class PodCache:
