@@ -172,7 +172,7 @@ def import_paths():
         if importlib.util.find_spec(name):
             yield f"import {name}"
     errors = importlib.import_module("fencepost.errors")
-    yield from (f"import fencepost.errors.{name}" for name in ("InputError", "Mistake") if hasattr(errors, name))
+    yield f"import fencepost.errors.{errors.InputError.__name__}"
 
 
 def declared():

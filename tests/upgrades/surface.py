@@ -145,18 +145,17 @@ COMMANDS = (
     *("next ops/daily --explain --json", "next '0 9 * * *' --json", "show ops/daily --json", "why ops/stuck --json"),
     f"backfill ops/daily --from {SPAN['from']} --to {SPAN['to']} --dry-run --json",
     *("apply -f schedules.toml --dry-run", "apply -f changed.toml --dry-run", "trigger ops/none", "trigger ops/a"),
-    f"attest $a 1 {shlex.join(STATEMENT)} --config cluster/recovery.toml",
+    f"attest $a 1 --row-revision $a_revision {shlex.join(STATEMENT)} --config cluster/recovery.toml",
 )
-ATTESTER = {"attester": "x", "statement": "y", "evidence": "z", "credential": "cluster/credentials/recovery.token"}
+ATTESTER = {"attester": "x", "statement": "y", "evidence": "z", "config": "cluster/recovery.toml"}
 LINES = (
-    *("?", "list --limit 1", "events $a", "schedules --limit 1", "enable ops/daily --catch_up", "clock accept"),
-    "status --credential cluster/credentials/operator.token",
+    *("help", "runs --limit 1", "events --run $a", "schedules", "enable ops/daily --catch-up", "clock accept"),
+    "status --config cluster/operator.toml",
     *({"command": name} for name in ("help", "status", "freeze", "unfreeze", "clock accept", "nonsense")),
-    *({"command": name, "limit": 1} for name in ("list", "runs", "events", "schedules", "unknown")),
-    {"command": "schedules", "after": "ops/a"},
+    *({"command": name, "limit": 1} for name in ("runs", "events")),
+    *({"command": name} for name in ("schedules", "unknown")),
     {"command": "show", "run": "$b"},
     {"command": "next", "schedule": "ops/daily", "n": 1, "explain": True},
-    {"command": "clock", "action": "accept"},
     *({"command": "backfill", "schedule": "ops/daily", **SPAN, "dry_run": dry} for dry in (True, False)),
     *({"command": name, "schedule": "ops/env"} for name in ("trigger", "disable", "enable", "delete")),
     {
@@ -164,8 +163,8 @@ LINES = (
         "schedules": [{"namespace": "ops", "name": "x", "every_s": 999, "command": {"argv": ["true"]}}],
     },
     *({"command": "cancel", "run": run} for run in ("$pending", "$succeeded")),
-    {"command": "attest", "run": "$b", "attempt": 1, **ATTESTER},
-    {"command": "attest-incarnation", "worker": "worker1", "incarnation": "$incarnation", **ATTESTER},
+    {"command": "attest", "run": "$b", "attempt": 1, "row_revision": "$b_revision", **ATTESTER},
+    {"command": "attest", "worker": "worker1", "incarnation": "$incarnation", "row": "$c:1:$c_revision", **ATTESTER},
 )
 
 
@@ -321,7 +320,8 @@ def _prepare(cluster):
     wait_for("Unknown attempts", lambda: len(cluster.json("unknown")) == len(LOST))
     names["incarnation"] = lost = cluster.json("unknown")[0]["incarnation"]
     wait_for("the new worker", lambda: {each["incarnation"] for each in cluster.json("status")["workers"]} - {lost})
-    return names
+    revisions = {row["run_id"]: str(row["row_revision"]) for row in cluster.json("unknown")}
+    return names | {f"{name}_revision": revisions[names[name]] for name in LOST}
 
 
 def _metrics(cluster):
