@@ -48,10 +48,10 @@ def load_tokens(path: Path) -> tuple[bytes, ...]:
     if mode & _OTHERS and os.name == "posix":
         raise Unfit(f"{source} is accessible to other users (mode {mode:04o}); run: chmod 600 {path}")
     try:
-        lines = decode_text(content).removesuffix("\n").split("\n")
+        lines = decode_text(content).rstrip().split("\n")
     except NotText as error:
         raise Unfit(f"{source}: {error}") from None
-    tokens = tuple(line.removesuffix("\r").encode() for line in lines)
+    tokens = tuple(line.rstrip().encode() for line in lines)
     for token in tokens:
         check_token(token, source)
     if len(tokens) > MAX_TOKENS:

@@ -83,8 +83,8 @@ def _file(folder: Path, content: bytes, mode: int = 0o600) -> Path:
     return path
 
 
-@pytest.mark.parametrize("end", [b"", b"\n", b"\r\n"])
-def test_a_token_file_may_end_with_a_newline(tmp_path: Path, end: bytes) -> None:
+@pytest.mark.parametrize("end", [b"", b"\n", b"\r\n", b" \r\n", b"\n\n"])
+def test_a_token_file_may_end_with_whitespace(tmp_path: Path, end: bytes) -> None:
     assert load_token(_file(tmp_path, ANN_TOKEN + end)) == ANN_TOKEN
 
 
@@ -94,7 +94,7 @@ def test_a_token_file_with_loose_permissions_is_rejected(tmp_path: Path, mode: i
         load_token(_file(tmp_path, ANN_TOKEN, mode))
 
 
-@pytest.mark.parametrize("content", [b"", b"\n", b"short\n", ANN_TOKEN + b"\n\n", b"x" * 5000])
+@pytest.mark.parametrize("content", [b"", b"\n", b"short\n", b"\n" + ANN_TOKEN, b"x" * 5000])
 def test_an_invalid_token_file_is_rejected_without_showing_its_content(tmp_path: Path, content: bytes) -> None:
     path = _file(tmp_path, content)
     with pytest.raises(Unfit, match=str(path)) as refusal:
