@@ -31,6 +31,7 @@ def run(folder: Path, jobs: int) -> None:
         attest = ("attest", "--restored", "--config", str(voters.cluster / "recovery.toml"), *_STATEMENT)
         token, preview = _measure(voters, attest, r"add --as-of (\S+)")
         mark, attestation = _measure(voters, (*attest, "--as-of", token), r"rerun --restored --as-of (\S+)")
+        runners.call("unfreeze", *operator)
         _, status = _measure(voters, ("status", *operator), r"(restored runs?) of idempotent work")
         queued, rerun = _measure(voters, ("rerun", "--restored", "--as-of", mark, *operator), r"queued ([\d,]+) rerun")
     if int(queued.replace(",", "")) != jobs:

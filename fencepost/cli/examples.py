@@ -100,7 +100,7 @@ EXAMPLES: Final = (
     "voter replace node3",
     "voter enable-remote-access --config /etc/fencepost/node1.toml --start",
     (
-        "restore latest.backup /etc/fencepost --freeze --attester 'Your Name'"
+        "restore latest.backup /etc/fencepost --attester 'Your Name'"
         " --statement 'All old voters are permanently stopped' --evidence 'stopped on all three hosts'"
     ),
 )

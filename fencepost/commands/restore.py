@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 def register(commands: Commands) -> None:
     description = (
         "Rebuild all voters from a backup. Refuses while any old voter responds. You must attest that all old "
-        "voters are permanently gone."
+        "voters are permanently gone. The restored cluster starts frozen."
     )
     restore = add_command(commands, "restore", description)
     restore.add_argument("backup", metavar="BACKUP", type=Path, help="file written by `fencepost backup`")
@@ -28,8 +28,7 @@ def register(commands: Commands) -> None:
         metavar="N",
         help="new generation; must exceed all earlier ones (default: one above the highest in the backup and the old voters' files)",
     )
-    description = "start frozen, so that you can repeat cancellations and other lost changes before any work starts"
-    restore.add_argument("--freeze", action="store_true", help=description)
+    restore.add_argument("--freeze", action="store_true", help="no effect, because every restore starts frozen")
     restore.add_argument(
         "--host",
         type=host_argument,
@@ -54,7 +53,7 @@ def restore_cluster(arguments: Namespace) -> Exit:
     to_start = _startable_files(arguments.folder, hosts) if arguments.start else []
     statement = f"{arguments.statement} ({arguments.evidence})"
     request = restore.RestoreRequest(
-        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation, arguments.freeze, hosts
+        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation, hosts
     )
     restored = restore.restore_backup(request, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     remote_access.follow_voter(restored.placement.local_files[0], warn)

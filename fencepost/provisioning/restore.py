@@ -73,7 +73,6 @@ class RestoreRequest:
         attester: who attests that no voter of an earlier generation remains.
         statement: the attestation, for the audit log.
         generation: the new generation; None to derive it from the old data folders.
-        freeze: start the new generation frozen.
         hosts: the new host of each voter that moves.
     """
 
@@ -82,7 +81,6 @@ class RestoreRequest:
     attester: str
     statement: str
     generation: int | None = None
-    freeze: bool = False
     hosts: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -109,7 +107,6 @@ class LoadedBackup(NamedTuple):
     schedules: int
     runs: Mapping[str, int]
     scheduled_jobs: int
-    frozen: bool
     paused_required: Sequence[str] = ()
     uses_pagerduty: bool = False
 
@@ -127,7 +124,6 @@ class Restored:
         data_dirs: each voter's new data folder.
         aside: where the old data folders were moved.
         scheduled_jobs: number of one-off jobs that are not due yet.
-        frozen: the cluster starts frozen.
         paused_required: the required schedules that a pause in the backup stops.
         uses_pagerduty: the backup has a notification rule for PagerDuty.
     """
@@ -142,7 +138,6 @@ class Restored:
     placement: Placement
     aside: tuple[Path, ...]
     scheduled_jobs: int
-    frozen: bool
     paused_required: Sequence[str] = ()
     uses_pagerduty: bool = False
 
@@ -202,7 +197,6 @@ def restore_backup(
         placement=placement,
         aside=aside,
         scheduled_jobs=loaded.scheduled_jobs,
-        frozen=loaded.frozen,
         paused_required=loaded.paused_required,
         uses_pagerduty=loaded.uses_pagerduty,
     )
@@ -281,8 +275,8 @@ def _load_backup(
                 request.attester,
                 request.statement,
                 origin.cluster_version,
-                request.freeze,
-                origin.taken_ms,
+                freeze=True,  # the backup lacks later cancellations and edits, which the operator must repeat first
+                backup_ms=origin.taken_ms,
             )
             changed_ms = queries.head(db).now_ms
             (schedules,) = db.execute(
@@ -291,9 +285,8 @@ def _load_backup(
             runs = restore(db, operation)
             (jobs,) = db.execute("SELECT COUNT(*) FROM schedules WHERE job_due_ms IS NOT NULL").fetchone()
             paused = sorted({name for names in stopped_work(db).values() for name in names})
-            frozen = queries.head(db).frozen
             uses_pagerduty = bool(notifications.pagerduty_rule_ids(db))
-            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, frozen, paused, uses_pagerduty)
+            loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, paused, uses_pagerduty)
             db.execute("COMMIT")
     except InvalidCopy as error:
         raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
@@ -375,11 +368,6 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled or postponed after the backup"
     definitions = "  schedules run as the backup defines them, even if they were edited, disabled or deleted since"
-    freeze_hint = (
-        ""
-        if restored.frozen
-        else " (to review them first, stop any running voter and repeat the restore with --freeze)"
-    )
     paused = (
         f"  required work that stays paused: {', '.join(restored.paused_required)};"
         " if its pause had ended since the backup, run `fencepost enable` again"
@@ -389,12 +377,13 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
     operator_config, recovery_config = (shlex.quote(str(folder / name)) for name in ("operator.toml", "recovery.toml"))
     lines = [
         f"restored the backup of {format_timestamp(restored.taken_ms)} as generation {restored.generation}",
+        "  the cluster is frozen: no work starts until `fencepost unfreeze`",
         f"  schedules: {restored.schedules}; newest change: {format_timestamp(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
         f"  occurrences due between the backup and {restored_at} may have run, and are skipped unless they are webhooks",
-        *([definitions + freeze_hint] if restored.schedules else []),
+        *([definitions] if restored.schedules else []),
         *([_MOVED_EARLIER] if restored.schedules else []),
-        *([jobs + freeze_hint] if restored.scheduled_jobs else []),
+        *([jobs] if restored.scheduled_jobs else []),
         *([paused] if restored.paused_required else []),
         *(f"  moved aside: {old}" for old in restored.aside),
         *(f"  updated addresses: {file}" for file in placement.texts),
@@ -405,9 +394,10 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         *(f"  {step}" for step in placement.next_steps(restored.data_dirs, is_started=bool(started))),
         *([_RECONNECT_WORKERS] if placement.config.voters != placement.old_urls else []),
         "  apply your schedule files again, if they have changed since the backup",
+        "  repeat any cancel, disable, delete or postponement since the backup",
         "  fencepost unknown    # lists the runs that need an attestation",
         *([f"  {attest_restored_command(recovery_config)}"] if restored.runs else []),
         "  fencepost runs --outstanding   # lists the required work that has no recorded success",
-        *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),
+        "  fencepost unfreeze   # starts the work; never in a rehearsal",
     ]
     return "\n".join(lines)

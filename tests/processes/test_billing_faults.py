@@ -170,12 +170,13 @@ class Business:
                 self.steps["attest"] += is_attested(self.cluster.cli(*shlex.split(line)[1:], config="recovery.toml"))
 
     def restore(self, folder):
-        """Restore the only backup in a folder, and start the stopped voters."""
+        """Restore the only backup in a folder, start the stopped voters and unfreeze."""
         (backup,) = folder.iterdir()
         attestation = ("--attester", "test", "--statement", "stopped", "--evidence", "killed")
         restored = self.cluster.call("restore", str(backup), str(self.cluster.dir), *attestation)
         assert restored.returncode == 0, restored.stderr
         self.cluster.start_voters()
+        self.cluster.unfreeze()
 
     def settle_doubtful_payments(self):
         jobs = [job for job in self.guide_list("--outstanding") if job["state"] in ("Failed", "Quiesced")]

@@ -337,6 +337,7 @@ def restore(business, in_backup, lost):
     restored = cluster.call("restore", str(backup), str(cluster.dir), *ATTESTATION)
     assert restored.returncode == 0, restored.stderr
     cluster.start_voters()
+    cluster.unfreeze()
     assert business.jobs(lost) == []
     business.start_worker()
     business.wait_until_paid(in_backup + lost, attests=True)

@@ -181,6 +181,7 @@ def test_a_restored_run_that_a_worker_still_runs_needs_overrides(shop):
     (backup,) = (shop.folder / "backups").iterdir()
     assert shop.call("restore", str(backup), str(shop.dir), *STATEMENT).returncode == 0
     shop.start_voters()
+    shop.unfreeze()
 
     def names_the_worker():
         refused = shop.attest(run_id)

@@ -19,6 +19,7 @@ def lose_and_restore(cluster):
     done = cluster.call("restore", str(backup), str(cluster.dir), *attestation)
     assert done.returncode == 0, done.stderr
     cluster.start_voters()
+    cluster.unfreeze()
     cluster.start("worker", options=["--hand-over"])
 
 

@@ -212,6 +212,11 @@ class Cluster:
     def wait_for_owner(self) -> str:
         return wait_for("an owner", self.owner)
 
+    def unfreeze(self) -> None:
+        """Let a restored cluster start work, once it has an owner."""
+        self.wait_for_owner()
+        self.cli("unfreeze").check_returncode()
+
     def runs(self, *args: str) -> list[dict[str, Any]]:
         """Repeat `fencepost runs` with these arguments until it lists any, and return up to 1,000."""
         return wait_for("a list of runs", lambda: self.json("runs", "--limit", "1000", *args) or None)

@@ -60,6 +60,11 @@ def assert_keepers_result_arrives(cluster, saved):
     assert (attempt["exit_code"], attempt["tail"].strip()) == (7, "started")
 
 
+def assert_still_frozen(cluster):
+    assert cluster.json("status")["frozen"]["by"] == "operator"
+    assert "frozen" in cluster.cli("trigger", "demo/succeeds", "--overlap", "allow").stderr
+
+
 def assert_listed_as_before(cluster, release, listing, key, name, fields):
     listed = json.loads((fixtures_of(release) / "listings.json").read_text())
     then, now = (next(row for row in rows if row[key] == name) for rows in (listed[listing], cluster.json(listing)))
@@ -360,6 +365,8 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
     assert done.returncode == 0, done.stderr
     with running_cluster(tmp_path, made=cluster):
         wait_for_upgrade(cluster)
+        assert_still_frozen(cluster)
+        cluster.unfreeze()
         assert_history_kept_and_work_resumes(cluster, saved)
         assert cluster.json("status")["generation"] == 2
         pending = cluster.json("show", saved["pending"]["run_id"])

@@ -96,7 +96,7 @@ def test_all_voters_get_the_same_tables_of_the_next_generation(
     for name in NAMES:
         with closing(sqlite3.connect(cluster / "data" / name / "checkpoint.db")) as db:
             assert queries.head(db).generation == 2
-            line, _ = queries.events(db, run_id=None, limit=5)
+            _freeze, line, _ = queries.events(db, run_id=None, limit=5)
             output = "No old voter runs (their disks are here)"
             assert (line.actor, line.op, line.evidence) == ("Rita Meyer", "restore", output)
     output = capsys.readouterr().out
@@ -113,35 +113,34 @@ def back_up_schedule(driver: CheckpointDriver, cluster: Path, backup: Path) -> N
         image.write(db, file, voter="node1", taken_ms=time.time_ns() // 1_000_000)
 
 
-@pytest.mark.parametrize("freeze", [False, True])
+@pytest.mark.parametrize("options", [[], ["--freeze"]])
 def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
-    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], freeze: bool
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], options: list[str]
 ) -> None:
     now_ms = time.time_ns() // 1_000_000
     driver = CheckpointDriver(now_ms=now_ms)
     driver.acquire()
     submit(driver, delay_ms=86_400_000)
     back_up_schedule(driver, cluster, backup)
-    assert restore(backup, cluster, *["--freeze"] * freeze) == 0
+    assert restore(backup, cluster, *options) == 0
     output = capsys.readouterr().out
     assert "scheduled one-off jobs: 1; they run even if they were cancelled or postponed after the backup" in output
-    assert ("fencepost unfreeze" in output, "--freeze" in output) == (freeze, not freeze)
+    assert "the cluster is frozen" in output
+    assert output.splitlines()[-1].startswith("  fencepost unfreeze")
     for name in NAMES:
         with closing(sqlite3.connect(cluster / "data" / name / "checkpoint.db")) as db:
             frozen = current_freeze(db)
-        assert (frozen and frozen.by) == ("Rita Meyer" if freeze else None)
+        assert (frozen and frozen.by) == "Rita Meyer"
 
 
-@pytest.mark.parametrize("freeze", [False, True])
 def test_lost_edits_of_schedules_are_pointed_out_before_the_voters_start(
-    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], freeze: bool
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     back_up_schedule(owned_checkpoint(), cluster, backup)
-    assert restore(backup, cluster, *["--freeze"] * freeze) == 0
+    assert restore(backup, cluster) == 0
     before_start, after_start = capsys.readouterr().out.split("start all voters")
     assert "schedules run as the backup defines them, even if they were edited" in before_start
     assert "runs again at its old time, unless you apply its current definition first" in before_start
-    assert ("stop any running voter and repeat the restore with --freeze" in before_start) != freeze
     assert f"export FENCEPOST_CONFIG={cluster}/operator.toml" in before_start
     assert "apply your schedule files again" in after_start.partition("fencepost unfreeze")[0]
 
@@ -174,7 +173,7 @@ def test_the_next_steps_list_outstanding_work_as_well_as_unknown_runs(
 ) -> None:
     assert restore(backup, cluster) == 0
     commands = re.findall(r"^  fencepost (.*?) +#", capsys.readouterr().out, re.MULTILINE)
-    assert commands == ["unknown", "runs --outstanding"]
+    assert commands == ["unknown", "runs --outstanding", "unfreeze"]
 
 
 def test_restoring_the_same_backup_again_increments_the_generation(cluster: Path, backup: Path) -> None:
