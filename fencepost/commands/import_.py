@@ -100,5 +100,7 @@ def import_jobs(arguments: Namespace) -> Exit:
     else:
         use_utf8_stdout()
         write_stdout(written.files[0])
+    if written.secret_files:
+        warn(f"secrets were left out; create these files on each worker: {', '.join(written.secret_files)}")
     warn(written.summary)
     return Exit.DONE

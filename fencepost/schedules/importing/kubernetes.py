@@ -24,6 +24,7 @@ from fencepost.schedules.importing.kubernetes_fields import review_fields
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
 from fencepost.schedules.importing.pod_template import pod_target
 from fencepost.schedules.importing.secret_names import SecretKey, SecretNames
+from fencepost.schedules.importing.secret_variables import is_secret
 from fencepost.worker.protocol import CommandTarget, SecretName, Value
 from fencepost.worker.protocol.targets import PodTarget
 
@@ -269,8 +270,9 @@ class _Translator:
             Keeps unknown names, and flags the job for review on a secret.
             """
             known = env.get(match[2]) if match[2] else "$"
-            if isinstance(known, SecretName):
+            if isinstance(known, SecretName) or (match[2] and is_secret(match[2], known or "")):
                 self._review.block(f"{match[0]} is a secret; make the command read the variable itself")
+                known = None
             elif known is None and _SERVICE_VARIABLE.search(match[2]):
                 self._review.block(f"the kubelet may take {match[0]} from a Service; replace it with its value")
             value = known if isinstance(known, str) else match[0]

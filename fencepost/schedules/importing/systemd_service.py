@@ -11,6 +11,7 @@ from fencepost.schedules.importing.background import review_detaching
 from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.secret_variables import is_secret
 from fencepost.schedules.importing.systemd_conditions import require_visible
 from fencepost.schedules.importing.unit_files import Unit
 from fencepost.schedules.importing.unit_words import (
@@ -250,6 +251,8 @@ class ServiceTranslator:
 
         A value counts toward the job's limit on expanded characters.
         """
+        if is_secret(name, self._env.get(name, "")):
+            return deferred(f"${{{name}}}")
         if name in self._env and not self._env_files:
             self._count_expansion(len(self._env[name]))
             return self._env[name]

@@ -23,6 +23,7 @@ from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
 from fencepost.schedules.importing.placeholders import review_placeholders
+from fencepost.schedules.importing.secret_variables import SecretVariables, without_assigned_secrets
 from fencepost.worker.protocol.login_sessions import login_session_warning
 
 MAX_NAME_CHARS: Final = 60
@@ -38,12 +39,14 @@ class Output:
         active: schedules that `apply` will create.
         noted: active schedules with a comment on how they differ from the source.
         commented: jobs that appear only as comments.
+        secret_files: the files that workers need for the variables that look like secrets.
     """
 
     files: list[str]
     active: int
     noted: int
     commented: int
+    secret_files: list[str]
 
     @property
     def summary(self) -> str:
@@ -65,6 +68,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
     jobs = _collect_within_limits(translated)
     _note_repeats(jobs)
     names = _Names(jobs)
+    secrets = SecretVariables(job for job in jobs if isinstance(job, Job))
     capacity = MAX_BYTES - len(header.encode()) - 1
     files, slots, space = [[header]], MAX_SCHEDULES, capacity
     active = noted = 0
@@ -73,7 +77,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
         if isinstance(job, Rejected):
             text = _comment(job.origin, f"Not imported: {job.reason}")
         else:
-            text = _render_job(job, names, now_ms, defaults)
+            text = _render_job(job, names, secrets, now_ms, defaults)
             is_active = not job.review.blockers
             active, noted = active + is_active, noted + bool(is_active and job.review.notes)
         size = len(text.encode()) + 2
@@ -82,7 +86,7 @@ def render(header: str, translated: Iterable[Job | Rejected], now_ms: int, defau
             files, slots, space = [*files, [header]], MAX_SCHEDULES, capacity
         files[-1].append(text)
         slots, space = slots - is_active, space - size
-    return Output(["\n\n".join(each) for each in files], active, noted, len(jobs) - active)
+    return Output(["\n\n".join(each) for each in files], active, noted, len(jobs) - active, sorted(secrets.files))
 
 
 def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | Rejected]:
@@ -122,7 +126,7 @@ def _note_repeats(jobs: Iterable[Job | Rejected]) -> None:
         first_origins.setdefault(definition, job.origin)
 
 
-def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> str:
+def _render_job(job: Job, names: "_Names", secrets: SecretVariables, now_ms: int, defaults: Defaults) -> str:
     """Name and validate a job, and return its TOML below its review notes, commented out if it has blockers.
 
     Applies the default pool and shadow mode. A validation error or an inactive `after` job adds a blocker.
@@ -135,6 +139,7 @@ def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> s
         after = _valid_name(source.after)
     name, former_name = names.assign(job)
     schedule = msgspec.structs.replace(source, name=name, after=after, shadow=defaults.shadow, pool=defaults.pool)
+    schedule = secrets.convert(schedule, review)
     if former_name != name:
         review.note("renamed_from continues the schedule that an import before 0.8.0 may have created")
         schedule = msgspec.structs.replace(schedule, renamed_from=former_name)
@@ -146,7 +151,8 @@ def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> s
     if schedule.command is not None and (warning := login_session_warning(schedule.command.argv)):
         review.note(warning)
     text = entry_text("schedule", schedule)
-    review_placeholders(f"{job.origin}\n{text}", review)  # cron splits a command at the % of a placeholder
+    # The origin is included because cron splits a command at the % of a placeholder.
+    review_placeholders(f"{without_assigned_secrets(job.origin)}\n{text}", review)
     if review.blockers:
         reasons = [f"Needs review: {each}" for each in review.blockers]
         comment = _comment(job.origin, *reasons, *review.notes, "Resolve the above, then uncomment:")
@@ -172,9 +178,10 @@ def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
 
 
 def _comment(*lines: str) -> str:
-    """Return distinct lines as TOML comments, without characters that could end one or control a terminal."""
+    """Return distinct lines as TOML comments, without secrets or characters that end one or control a terminal."""
     return "\n".join(
-        "# " + "".join(each if each.isprintable() else " " for each in line).strip() for line in dict.fromkeys(lines)
+        "# " + "".join(each if each.isprintable() else " " for each in line).strip()
+        for line in dict.fromkeys(map(without_assigned_secrets, lines))
     )
 
 
