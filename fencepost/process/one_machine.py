@@ -11,6 +11,7 @@ import platform
 import secrets
 import signal
 import socket
+import stat
 import sys
 import time
 import uuid
@@ -67,6 +68,7 @@ LINK_TRIES: Final = 50
 LINK_RETRY_S: Final = 0.2
 LINK_TIMEOUT_S: Final = 5.0
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+_SHARED: Final = stat.S_IRWXG | stat.S_IRWXO
 _SLOW_WORKER: Final = "the worker has not connected yet; an import or a lifespan may be stuck"
 _OFF_LINUX: Final = (
     "warning: commands and process isolation need Linux; here, commands stay Pending and isolated tasks run in process"
@@ -212,14 +214,29 @@ def _supervise_during(
 
 
 def _prepare_folder(file: Path | None, data: Path | None) -> Path:
-    """Return the cluster folder, after creating it if necessary."""
+    """Return the cluster folder, after creating it if necessary and making it private."""
     folder = (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
     if is_new := not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
+    _make_private(folder)
     if is_new or data is None:
         with suppress(OSError), (folder / ".gitignore").open("x") as ignored:
             ignored.write("# Holds credentials and databases.\n*\n")
     return folder
+
+
+def _make_private(folder: Path) -> None:
+    """Keep other users out, because the logs hold the output and exceptions of tasks. Raises Failure."""
+    mode = stat.S_IMODE(folder.stat().st_mode)
+    if not mode & _SHARED:
+        return
+    try:
+        folder.chmod(mode & ~_SHARED)
+    except OSError as error:
+        raise Failure(
+            f"{folder}: other users could read its logs, and its mode cannot be changed ({error.strerror});"
+            " make this user its owner, or pass --data with a directory that it owns"
+        ) from error
 
 
 def _now_ms() -> int:

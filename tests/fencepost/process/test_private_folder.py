@@ -1,0 +1,28 @@
+"""`dev` and `up` keep other users out of their folder, whose logs hold the output of tasks."""
+
+import stat
+from pathlib import Path
+
+import pytest
+
+from fencepost.errors import Failure
+from fencepost.process.one_machine import _prepare_folder
+
+
+def test_a_new_or_existing_folder_is_private(tmp_path):
+    folder = _prepare_folder(tmp_path / "schedules.toml", None)
+    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+    folder.chmod(0o755)
+    _prepare_folder(None, folder)
+    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+
+
+def test_a_shared_folder_of_another_owner_is_refused(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError(1, "Operation not permitted")
+
+    folder = _prepare_folder(tmp_path / "schedules.toml", None)
+    folder.chmod(0o777)
+    monkeypatch.setattr(Path, "chmod", refuse)
+    with pytest.raises(Failure, match="make this user its owner"):
+        _prepare_folder(None, folder)
