@@ -106,7 +106,7 @@ def test_job_show_accepts_the_name_that_tables_print(name):
     assert shop.cli(f"job show {name}") == before
 
 
-@pytest.mark.parametrize("command", ["job cancel shop/job:42", "job reschedule shop/job:42 --at 2040-01-01T00:00Z"])
+@pytest.mark.parametrize("command", ["job cancel shop/job:42", "job reschedule shop/job:42 --at 2035-01-01T00:00Z"])
 def test_a_change_to_a_missing_job_leaves_the_job_without_the_prefix_alone(command):
     shop = Shop()
     shop.submit("shop/42", delay_ms=60_000)

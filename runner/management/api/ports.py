@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.cluster.ports import Clock
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -244,6 +245,11 @@ class Voter(Protocol):
     @property
     def owner(self) -> Owner:
         """This voter's interface to the scheduler, present even while another voter is the owner."""
+        ...
+
+    @property
+    def clock(self) -> Clock:
+        """This voter's clock."""
         ...
 
     @property

@@ -31,13 +31,14 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.advice.result_advice import ADVISERS
 from fencepost.runner.management.advice.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.api.batch_budget import BatchBudget
+from fencepost.runner.management.api.distant_jobs import distance_problem
 from fencepost.runner.management.api.found_jobs import find_job
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
@@ -422,9 +423,16 @@ class Management:
             change, op = parsed, parsed.build(operation, self.new_id)
         if type(op) is SubmitJob:
             op = self.with_quota(op)
+        if (too_far := distance_problem(op, self.clock.wall_ms())) is not None and not await self._finds_job(op):
+            raise too_far
         if (precondition := endpoint.precondition) is not None:
             await self.node.read(lambda db: precondition(db, self, request.principal, op))
         return change, op
+
+    async def _finds_job(self, op: Op) -> bool:
+        if type(op) is not SubmitJob:
+            return False
+        return await self.node.read(lambda db: jobs.by_name(db, op.spec.namespace, op.spec.name) is not None)
 
     def with_quota(self, op: SubmitJob) -> SubmitJob:
         return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op

@@ -40,6 +40,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.batch_budget import cost_of
 from fencepost.runner.management.api.batches import submit_all
+from fencepost.runner.management.api.distant_jobs import distance_problem
 from fencepost.runner.management.api.found_jobs import find_jobs
 from fencepost.runner.management.api.idempotency_key import digest_prefix, operation_of
 from fencepost.runner.management.api.parameters import DECODING_ERRORS, decode_body, decode_query, invalid_body
@@ -129,6 +130,7 @@ async def _submit(
     keys = [each.operation.key for each in valid]
     async with voter.batch_budget.reserve(principal.account, cost_of(len(valid), len(request.body)), keys):
         await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
+        _refuse_distant(valid, voter.clock.wall_ms())
         _refuse_unsupported(valid, voter)
         await _decide_found(valid, voter, principal)
         if new := [each for each in valid if each.outcome is None]:
@@ -188,6 +190,12 @@ def _stored_results(db: sqlite3.Connection, valid: Sequence[_Job]) -> list[tuple
     row_keys = [(ordered_key(job.operation.key, job.spec), job.operation.key) for job in valid]
     results = queries.stored_results(db, [key for both in row_keys for key in both])
     return [results.get(ordered) or results.get(plain) for ordered, plain in row_keys]
+
+
+def _refuse_distant(valid: Sequence[_Job], now_ms: int) -> None:
+    for job in valid:
+        if job.outcome is None and not job.is_id_in_use:
+            job.outcome = distance_problem(SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False), now_ms)
 
 
 def _refuse_unsupported(valid: Sequence[_Job], voter: Voter) -> None:
