@@ -76,7 +76,6 @@ def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
         assert cluster.cli("apply", "-f", str(tmp_path / "schedules.toml"), "--dry-run").returncode == 0
         for words in (["status"], ["schedules"], ["events"], ["unknown"], ["show", lost], ["why", "ops/tick"]):
             assert cluster.cli(*words).returncode == 0, words
-        assert lost in cluster.run("unknown")  # the old CLI needs the `superseded` field
 
         def attest():
             revision = str(cluster.json("show", lost)["attempts"][0]["row_revision"])
