@@ -23,6 +23,7 @@ from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.protocol import VERSION, Poll
 from fencepost.worker.protocol.slots import Places
+from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 
 FAILED: Final = "poll failed:"
@@ -36,6 +37,7 @@ async def poll_forever(admission: HttpAdmission, delay_s: float, connecting: asy
     """Poll as a worker with default settings and nothing to do, starting after `delay_s`."""
     poll = Poll(VERSION, secrets.token_hex(16), secrets.token_hex(16), life=1, number=0, epoch=0, slots=8, held=[])
     poll = replace(poll, reserve=4, places=Places(8), serves=["task"], tasks=TASKS, code_version="app")
+    poll = replace(poll, extensions=sorted(supported_extensions()))
     await asyncio.sleep(delay_s)
     async with admission:
         for number in count(1):

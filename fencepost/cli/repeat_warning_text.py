@@ -99,11 +99,6 @@ def _cautions(details: ShowForm) -> list[str]:
         return cautions
     if details.caution:
         return [f"Before you run it again: {details.caution}", *cautions]
-    # Voters before 0.8.0 send no caution, so derive the one for a run that was cancelled without a result.
-    may_have_started = details.started is not False
-    is_unreported = details.state == "Cancelled" and may_have_started and not details.reported_result
-    if is_unreported and not is_webhook and not cautions:
-        return ["No result was reported, so the work may be complete. Check its effects before a rerun."]
     return cautions
 
 

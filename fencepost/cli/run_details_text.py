@@ -67,7 +67,7 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
 
 
 def summarize_uncertainty(details: ShowForm) -> list[str]:
-    """Return what happened to a run and what is not known. Older voters send only the longer forms."""
+    """Return what happened to a run and what is not known."""
     paragraphs = details.uncertainty_summary or details.uncertainty
     return paragraphs or ([details.unknown_because] if details.unknown_because else [])
 
@@ -243,7 +243,5 @@ def _attestation_steps(details: ShowForm, attempt: AttemptInFull, recovery_confi
         yield from pod_check_text(attempt.worker_pod or None, attempt.host)
     command = attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)
     steps = ["", f"After verifying that attempt {attempt.n} has stopped:", command]
-    # On a terminal, the headline points to `recover` instead. Two cases still need the command: `recover` attests no
-    # restored attempt, and an older voter's messages send people to `show` for it.
-    is_older_voter = not details.uncertainty_summary
-    yield ByDestination(terminal=steps if is_restored or is_older_voter else (), pipe=steps)
+    # On a terminal, the headline points to `recover` instead, but that attests no restored attempt.
+    yield ByDestination(terminal=steps if is_restored else (), pipe=steps)

@@ -27,7 +27,6 @@ from fencepost.runner.ids import format_timestamp
 
 PROGRESS_INTERVAL_MS: Final = 1_000
 MAX_WARNINGS: Final = 10
-NO_BULK_ROUTES: Final = "no_bulk_routes"
 
 _TIME_FORMS: Final = "today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
 _FILTERS: Final = {
@@ -63,7 +62,7 @@ def add_filters(command: Parser) -> None:
 def filters(arguments: Namespace, shell: Shell) -> dict[str, str | None]:
     """Return the options of `add_filters` as query parameters."""
     values = {name: getattr(arguments, name) for name in _FILTERS}
-    values["outstanding"] = "true" if arguments.outstanding else None  # older voters reject the parameter
+    values["outstanding"] = "true" if arguments.outstanding else None
     return values | {name: query_time(values[name], shell.now_ms(), _option(name)) for name in _TIMES}
 
 
@@ -176,13 +175,7 @@ def _mark_of(arguments: Namespace) -> str | None:
 def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
     listing = bulk.Listing(selection)
     while (call := listing.next_call()) is not None:
-        try:
-            listing.add(send_after_reports(shell, partial(shell.read, call), lambda page: page.retry_after_s or None))
-        except Failure as error:
-            if error.code != "not_found":  # the route; a missing schedule has another code
-                raise
-            message = "the voters are older than 0.4.0; upgrade them, or give one RUN at a time"
-            raise Failure(message, code=NO_BULK_ROUTES) from error
+        listing.add(send_after_reports(shell, partial(shell.read, call), lambda page: page.retry_after_s or None))
     return listing.result()
 
 

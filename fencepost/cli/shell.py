@@ -179,17 +179,10 @@ class Shell:
     @contextmanager
     def counting_unfinished(self, arguments: Namespace, call: Read[UnfinishedForm]) -> Iterator[None]:
         """Follow a list of outstanding work with the number of required runs that it leaves out."""
-        try:
-            found = self.client.read(call).value
-        except Failure as error:
-            if error.code != "not_found":  # voters before 0.8.0 lack the route
-                raise
-            found = None
+        found = self.client.read(call).value
         yield
         is_for_person = not arguments.json and not self.pipes()  # cron would mail a zero
-        if found is None:
-            self.warn("required runs that are unfinished or Unknown are not listed; see `fencepost status`")
-        elif found.count or found.is_capped or is_for_person:
+        if found.count or found.is_capped or is_for_person:
             self.warn(f"{found.summary}; see `fencepost unknown`" if found.unknown else found.summary)
 
     def warn_if_clock_halted(self, arguments: Namespace) -> None:

@@ -157,7 +157,7 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
 
 
 def _worker_scopes(view: StatusForm) -> Iterator[str]:
-    """Yield a line for each distinct scope, with the credentials that have it. An owner before 0.5 reports none."""
+    """Yield a line for each distinct scope, with the credentials that have it."""
     holders: dict[str, dict[str, None]] = {}
     for credential, workers in health.workers_by_credential(view).items():
         for each in workers:

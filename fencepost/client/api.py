@@ -9,7 +9,6 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.errors import BadRequest, Failure, Uncertain
 from fencepost.models import queries
 from fencepost.models.calls import Call, Change, Read
 from fencepost.models.cluster import StatusForm
@@ -19,7 +18,6 @@ from fencepost.models.deliveries import (
     RedeliverBody,
     RedeliveryForm,
 )
-from fencepost.models.jobs import JobForm, JobOrder
 from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
 from fencepost.models.schedules import (
@@ -50,11 +48,6 @@ jobs: Final = queries.LIST_JOBS.call
 job: Final = queries.GET_JOB.call
 tasks: Final = queries.LIST_TASKS.call
 matches: Final = queries.LIST_MATCHES.call
-
-
-def in_order(call: Read[list[JobForm]], order: JobOrder) -> Read[list[JobForm]]:
-    """Sort a list of jobs. The default order is not sent, because voters before 0.5.0 reject the parameter."""
-    return call if order == "id" else call.with_query(order=order)
 
 
 def unfinished(listing: Call[object] | None = None, *, only_jobs: bool = False) -> Read[UnfinishedForm]:
@@ -106,13 +99,6 @@ def preview_apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Read
 def source_query(declared: int | None, *, has_files: bool) -> dict[str, str | int | None]:
     """Return an apply's source parameters. `declared` counts the leading schedules from code; None if it has no code."""
     return {"source": "file", "from_code": declared} if has_files else {"source": "code"}
-
-
-def may_be_too_new(error: Failure | Uncertain) -> bool:
-    """Return whether a refused apply may succeed without the options that older voters lack."""
-    if isinstance(error, Uncertain):
-        return error.refusal is not None and may_be_too_new(error.refusal)
-    return error.code == "upgrade_pending" or (isinstance(error, BadRequest) and error.code in {None, "bad_request"})
 
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:

@@ -84,7 +84,7 @@ class AsyncTransport:
 async def _exchange(http: aiohttp.ClientSession, request: Request, progress: _Progress) -> Response | None:
     """Send one request and read up to `MAX_RESPONSE_BYTES` of response, as described in `Steps`."""
     # Normalizing the target could turn a path that the API proxy has checked into another route.
-    url = URL(str(URL(request.voter)) + request.target, encoded=True)
+    url = URL(str(URL(request.voter)) + request.http_target, encoded=True)
     limits = aiohttp.ClientTimeout(
         total=TOTAL_TIMEOUT_FACTOR * request.timeout_s,
         connect=request.timeout_s,

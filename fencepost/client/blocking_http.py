@@ -121,7 +121,8 @@ def send_request(
     With `sink`, the returned body is the headers as JSON. Otherwise a body over `MAX_RESPONSE_BYTES` counts as lost.
     """
     try:
-        connection.request(request.method, request.target, request.body or None, with_token(request, token).headers)
+        headers = with_token(request, token).headers
+        connection.request(request.method, request.http_target, request.body or None, headers)
         response = connection.getresponse()
     except (OSError, http.client.HTTPException) as error:
         raise ResponseLost(f"incomplete response ({type(error).__name__})") from error

@@ -26,7 +26,6 @@ from fencepost.models.bulk import (
     RerunBatchBody,
     ResolveBatchBody,
     RetryNowBatchBody,
-    without_unselected,
 )
 from fencepost.models.calls import Change, Read
 from fencepost.models.jobs import JobName
@@ -98,13 +97,6 @@ def start_result(key: str, found: MatchesForm) -> BulkResult:
     return BulkResult(key, len(found.matches) + len(found.unselected), left=list(map(preview, found.unselected)))
 
 
-def selected(selection: Read[MatchesForm], page: MatchesForm) -> MatchesForm:
-    """Return a page as this release selects it. Voters before 0.5.0 list Quiesced runs for a rerun by default."""
-    names_states = selection.query.get("state") or selection.query.get("restored")
-    is_default_rerun = selection.query["action"] == "rerun" and not names_states
-    return without_unselected(page, "rerun") if is_default_rerun else page
-
-
 def describe_not_cancelled(states: Mapping[str, int]) -> list[str]:
     """Describe the accepted cancellations that left a run other than Cancelled, given the number in each state."""
     stopping = states.get("Cancelling", 0)
@@ -138,7 +130,7 @@ class Listing:
         return None if last.next is None else self._selection.with_query(as_of=last.as_of, after=last.next)
 
     def add(self, page: MatchesForm) -> None:
-        self._last = page = selected(self._selection, page)
+        self._last = page
         self._unselected += page.unselected
         self._mark = self._mark or page.mark  # a later one would hide changes to the earlier pages
         for match in page.matches:

@@ -39,7 +39,7 @@ def runs_elsewhere(row: UnknownForm) -> bool:
 
 
 def recovery_advice(row: UnknownForm) -> RecoveryAdvice:
-    return advice_for(row.engine or row.kind, is_restored=row.restored, in_pod=bool(row.worker_pod))
+    return advice_for(row.engine, is_restored=row.restored, in_pod=bool(row.worker_pod))
 
 
 def pod_to_check(row: UnknownForm) -> WorkerPod | None:

@@ -26,6 +26,7 @@ from fencepost.errors import (
 )
 from fencepost.failover.selector import QUIET_S
 from fencepost.models.calls import Call
+from fencepost.models.min_version import MIN_VERSION, MIN_VERSION_PARAMETER
 from fencepost.worker.protocol.retry_after import retry_after_ms
 
 T = TypeVar("T")
@@ -51,10 +52,10 @@ class ResponseLost(Exception):
 
 
 class NotSent(Exception):
-    """A connection could not be set up, for the reason in the message.
+    """A request could not be delivered, for the reason in the message.
 
     Attributes:
-        is_temporary: the address was silent. Otherwise TLS failed, which takes a change of configuration.
+        is_temporary: the address was silent. Otherwise TLS failed or the voter is too old, which lasts.
     """
 
     def __init__(self, reason: str, *, is_temporary: bool = False) -> None:
@@ -86,6 +87,7 @@ class Request:
     Attributes:
         timeout_s: the longest silence.
         quiet_s: when the transport starts to probe the voters.
+        has_min_version: a voter that is too old for this client must reject it (`voter_version`).
     """
 
     voter: str
@@ -95,6 +97,15 @@ class Request:
     body: bytes = field(repr=False)
     timeout_s: float = READ_TIMEOUT_S
     quiet_s: float = QUIET_S
+    has_min_version: bool = False
+
+    @property
+    def http_target(self) -> str:
+        """The target to send over HTTP. `min_version` goes first, because a voter names the first unknown parameter."""
+        if not self.has_min_version:
+            return self.target
+        path, separator, query = self.target.partition("?")
+        return f"{path}?{MIN_VERSION_PARAMETER}={MIN_VERSION}{separator and '&'}{query}"
 
     @classmethod
     def of(cls, call: Call[T], key: str | None) -> "Request":

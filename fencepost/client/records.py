@@ -136,7 +136,7 @@ def describe_cancel_reply(state: str) -> str:
 
 
 def may_be_complete(run: ShowForm) -> bool:
-    """Return `run.may_be_complete`, or what stands for it in the response of a voter before 0.5.0."""
+    """Return `run.may_be_complete`, extended to the deliveries and Succeeded runs for which the voter omits it."""
     was_in_flight = run.state == "Cancelled" and any(each.reason == "possibly_complete" for each in run.attempts)
     return run.may_be_complete is True or was_in_flight or run.reported_result == "succeeded"
 
@@ -154,7 +154,7 @@ def describe_earlier_effects(run: ShowForm) -> str | None:
     """Warn if undeclared work succeeded after an attempt that was cut off, and may therefore have been done twice."""
     if run.state != "Succeeded" or run.endpoint or run.idempotent is not UNSET:
         return None
-    # An older worker or cluster version records no `failure_kind`.
+    # Attempts that an earlier release stored have no `failure_kind`.
     cut_off = [str(each.n) for each in run.attempts if (each.failure_kind or each.reason) in {CUT_OFF, "timeout"}]
     if not cut_off:
         return None

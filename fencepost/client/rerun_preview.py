@@ -7,7 +7,7 @@ from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by, group_by_error
 from fencepost.client.records import last_attempt
 from fencepost.client.review import word_for_group
-from fencepost.models.bulk import NOT_IDEMPOTENT, MatchForm
+from fencepost.models.bulk import MatchForm
 from fencepost.models.runs import RunForm
 
 _CANCELLED: Final = "It was cancelled; check that it is still wanted."
@@ -90,16 +90,9 @@ def _cautions_of(match: MatchForm) -> Iterator[tuple[str, bool]]:
         for reason in match.reasons:
             if text := word_for_group(reason):
                 yield text, reason.successes > 0 or reason.code == "attempt_succeeded"
-    elif match.action and match.action.caution:  # voters before 0.10.0 send no reasons
-        yield match.action.caution, False
     elif match.in_doubt:
         yield _UNEXPLAINED, False
 
 
 def needed_overrides(match: MatchForm) -> tuple[str, ...]:
-    """Return `match.needs`. Voters before 0.10.0 reveal only the first missing override, by their refusal."""
-    if match.needs:
-        return match.needs
-    if match.refusal == NOT_IDEMPOTENT:
-        return ("may_have_run",)
-    return ("permanent",) if match.refusal and match.refusal.code == "permanent" else ()
+    return match.needs or ()

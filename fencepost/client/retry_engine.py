@@ -12,10 +12,9 @@ from enum import IntEnum
 from http import HTTPStatus
 from typing import Final, Generic, TypeAlias, TypeVar
 
-from fencepost.client import older_voters
+from fencepost.client import voter_version
 from fencepost.client.messages import RELAYED_HEADER, NotSent, Request, Response, ResponseLost, Steps
 from fencepost.failover.selector import VoterSelector
-from fencepost.models.common import LOST_RESULT_CODES
 
 T = TypeVar("T")
 
@@ -98,7 +97,7 @@ class Tries(Generic[T]):
     is_change: bool = False
     sent_before: bool = False
     accepts_stale: bool = False
-    exchange: Callable[[Request], Steps[Response | None]] = older_voters.exchange
+    exchange: Callable[[VoterSelector, Request], Steps[Response | None]] = voter_version.exchange
     went_unanswered: bool = field(default=False, init=False)
     is_refusal_stored: bool = field(default=False, init=False)
     is_result_lost: bool = field(default=False, init=False)
@@ -123,8 +122,7 @@ class Tries(Generic[T]):
         if self.is_change and response.is_uncertain:
             self.went_unanswered = True
         if kind is FaultKind.REFUSED:
-            # Older voters report two of these codes as `not_done`.
-            self.is_result_lost = response.is_uncertain or problem.code in LOST_RESULT_CODES
+            self.is_result_lost = response.is_uncertain
             self.is_refusal_stored = problem.again is True and not self.is_result_lost
         return Fault(kind, url, response)
 
@@ -251,7 +249,7 @@ class RetryEngine:
     def _try(self, tries: Tries[T], url: str, timeout_s: float) -> Steps[T | Fault]:
         """Send the call once, and record what that shows about its outcome and about the address."""
         try:
-            response = yield from tries.exchange(replace(tries.request, voter=url, timeout_s=timeout_s))
+            response = yield from tries.exchange(self._selector, replace(tries.request, voter=url, timeout_s=timeout_s))
             self._rank(url, response)
             if response is None:
                 return Fault(FaultKind.UNREACHABLE, url)

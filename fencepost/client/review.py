@@ -134,8 +134,6 @@ def describe_rerun(run: ShowForm, *, in_group: bool = False) -> list[str]:
     dependants = run.dependants or ()
     sentences = list(map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)]))
     reasons = [text for each in run.reasons or () if (text := word_for_group(each) if in_group else each.text)]
-    if run.caution and not reasons:  # from an older voter
-        reasons = [run.caution]
     return [*reasons, *sentences]
 
 

@@ -1,6 +1,6 @@
 """Fetches many definitions. Each read commits a barrier, so they share requests."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from contextlib import suppress
 
 from fencepost.client import api
@@ -16,21 +16,7 @@ def fetch_definitions(client: Client, names: Collection[str]) -> dict[str, Apply
     found: dict[str, ApplyBody] = {}
     for first in range(0, len(ordered), NAMES_PER_PAGE):
         batch = ordered[first : first + NAMES_PER_PAGE]
-        try:
-            found |= _fetch_together(client, batch)
-        except Failure:  # voters and consoles before 0.9.0 lack the list
-            found |= _fetch_each(client, batch)
-    return found
-
-
-def _fetch_together(client: Client, names: Sequence[str]) -> dict[str, ApplyBody]:
-    rows = client.read_all(api.definitions(names=",".join(names))).value
-    return {f"{row.namespace}/{row.name}": row.definition for row in rows}
-
-
-def _fetch_each(client: Client, names: Sequence[str]) -> dict[str, ApplyBody]:
-    found = {}
-    for name in names:
         with suppress(Failure):
-            found[name] = client.read(api.definition(name)).value
+            rows = client.read_all(api.definitions(names=",".join(batch))).value
+            found |= {f"{row.namespace}/{row.name}": row.definition for row in rows}
     return found

@@ -1,7 +1,7 @@
 """`fencepost apply`, with its dry run and pruning."""
 
 from argparse import ArgumentTypeError, Namespace
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from difflib import ndiff
 from pathlib import Path
@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli import apply_to_older_voters, change_text
+from fencepost.cli import change_text
 from fencepost.cli.output import Bad, Good, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
@@ -22,11 +22,10 @@ from fencepost.client.sync import Client
 from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.commands.validate import add_declarations_option, load_sources, notes_on_sources
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
+from fencepost.errors import Exit, Failure, InputError, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
-from fencepost.models.version_hold import HOLD_VARIABLE
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -77,24 +76,9 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
         raise InputError("--namespace selects what --prune deletes; add --prune, or remove it")
     body, key = msgspec.Raw(shell.body or _load_and_note(arguments, shell)), shell.key(arguments)
     try:
-        # Voters reject the options that they lack, so each refusal reveals an older release.
-        for send in (_send_with_strict, _send_before_strict):
-            try:
-                return send(arguments, shell, body, key)
-            except (Failure, Uncertain) as error:
-                if not api.may_be_too_new(error):
-                    raise
-                if arguments.strict:
-                    _note_older_voters(error, shell)
-                    raise
-        return _send_before_sets(arguments, shell, body, key)
+        return _send(arguments, shell, body, key)
     except Unprocessable as error:
         raise Unprocessable(f"{', '.join(map(str, [*arguments.file, *arguments.tasks]))}: {error}") from error
-
-
-def _note_older_voters(error: Failure | Uncertain, shell: Shell) -> None:
-    if HOLD_VARIABLE not in str(error):  # a refusal by a hold gives its own fix
-        shell.warn("if the voters are not all upgraded to 0.6, omit --strict")
 
 
 def _load_and_note(arguments: Namespace, shell: Shell) -> bytes:
@@ -117,31 +101,9 @@ def _source_options(arguments: Namespace) -> dict[str, str | int | None]:
     return options | {"set": arguments.set, "prune": arguments.prune, "namespaces": namespaces}
 
 
-def _send_with_strict(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
-    """Send `strict` even if it is false, so that no voter of release 0.5 applies the definitions unchecked."""
-    options = _source_options(arguments) | {"strict": "true" if arguments.strict else "false"}
-    return _send(arguments, shell, body, key, options)
-
-
-def _send_before_strict(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
-    """Send the definitions to voters of release 0.5, unless their dry run shows what later ones refuse."""
-    options = _source_options(arguments)
-    client = replace(shell.client, allow_stale=False)
-    try:
-        preview = client.read(api.preview_apply(body, force=arguments.force).with_query(**options), key).value
-        apply_to_older_voters.check_preview(arguments, _decode_definitions(body), preview, client)
-    except Failure as error:
-        if key != client.retried_key or arguments.dry_run:
-            raise
-        # A dry run does not show what an earlier try with this key did.
-        raise Uncertain(key, f"this try was refused: {error}", refusal=error) from error
-    return _send(arguments, shell, body, key, options)
-
-
-def _send(
-    arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str, options: Mapping[str, str | int | None]
-) -> Exit:
+def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
     """Send the definitions with their source. The cluster prunes in the same change."""
+    options = _source_options(arguments) | {"strict": arguments.strict}
     preview = api.preview_apply(body, force=arguments.force).with_query(**options)
     if arguments.dry_run:
         client = replace(shell.client, allow_stale=False) if arguments.prune else shell.client
@@ -168,26 +130,10 @@ def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell
             shell.warn(line)
 
 
-def _send_before_sets(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
-    """Send the definitions alone, to a cluster before version 5."""
-    wanted = _decode_definitions(body) if arguments.prune else None
-    to_prune = [] if wanted is None else apply_to_older_voters.find_prunable(arguments, wanted, shell)
-    if wanted is not None and wanted == ApplyBody(calendars=wanted.calendars):
-        raise Failure("a cluster before version 5 cannot prune with an empty set; use `fencepost delete`")
-    if arguments.dry_run:
-        return _print_preview(
-            shell.client.read(api.preview_apply(body, force=arguments.force), key), body, shell, to_prune
-        )
-    if not arguments.yes:
-        _confirm_prune(to_prune, shell)
-    _submit(api.apply(body, force=arguments.force), key, arguments.because, shell)
-    return apply_to_older_voters.delete_each(to_prune, key, arguments.because, shell)
-
-
-def _print_preview(result: Result[PreviewForm], body: msgspec.Raw, shell: Shell, deletes: Sequence[str] = ()) -> Exit:
-    """Print what `apply` would change, with further `deletes`; return `Exit.CHANGES` if there is anything."""
+def _print_preview(result: Result[PreviewForm], body: msgspec.Raw, shell: Shell) -> Exit:
+    """Print what `apply` would change; return `Exit.CHANGES` if there is anything."""
     shell.warn_if_stale(result)
-    preview = msgspec.structs.replace(result.value, deletes=[*(result.value.deletes or ()), *deletes])
+    preview = result.value
     page = [*change_text.apply_preview(preview), *differences(preview, _decode_definitions(body), shell.client)]
     shell.write(shell.render(page, False), result.json)  # noqa: FBT003 -- signature of `Render`
     _print_notes(preview.definition_notes or (), shell)

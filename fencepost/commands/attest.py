@@ -184,14 +184,6 @@ def _attest_restored(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _forbidden_advice(shell: Shell) -> str:
-    """Return the next step after a 403, which depends on the role of the credential that was refused."""
-    try:
-        caller = shell.client.read(api.status()).value.caller
-    except Failure:
-        caller = None
-    if caller is not None and caller.role == "recovery":
-        # Voters before 0.7 refuse a restricted credential for a whole host or incarnation.
-        return "until the voters are upgraded, attest each attempt with the command that `fencepost show RUN` prints"
     return f"attest with a recovery credential, such as --config {shell.recovery_config() or 'DIR/recovery.toml'}"
 
 

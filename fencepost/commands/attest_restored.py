@@ -42,7 +42,7 @@ def attest_restored(arguments: Namespace, shell: Shell) -> Exit:
     """Preview the restored attempts or check a token, attest them, and print what remains. Exits with 1 if any is left."""
     if arguments.as_of is not None and not is_mark(arguments.as_of.partition("-")[0]):
         raise InputError(f"--as-of {quoted(arguments.as_of)} is not a token from the preview; omit it to get one")
-    details = send_after_reports(shell, partial(_read_details, shell), lambda each: each.retry_after_s)
+    details = send_after_reports(shell, partial(shell.read, api.restored()), lambda each: each.retry_after_s)
     if details.retry_after_s is not None:
         raise Failure(f"workers may still report work from before the restore; try again in {details.retry_after_s} s")
     if details.generation == 1:
@@ -65,16 +65,6 @@ def attest_restored(arguments: Namespace, shell: Shell) -> Exit:
     left = len(restored) - len(result.changed)
     _print_result(result, left, shell)
     return Exit.REFUSED if left else Exit.DONE
-
-
-def _read_details(shell: Shell) -> RestoredDetails:
-    try:
-        return shell.read(api.restored())
-    except Failure as error:
-        if error.code != "not_found":
-            raise
-        advice = "upgrade them, or attest each run with the command that `fencepost show RUN` prints"
-        raise Failure(f"the voters are older than 0.9.0; {advice}") from error
 
 
 def _token(details: RestoredDetails) -> str:
@@ -176,7 +166,7 @@ def _print_result(result: BulkResult, left: int, shell: Shell) -> None:
         )
     summary = f"attested {plural(len(result.changed), 'restored run')}, and launched none"
     try:
-        page = [summary, *restored_text.next_steps(_read_details(shell))]
+        page = [summary, *restored_text.next_steps(shell.read(api.restored()))]
         shell.write(shell.render(page, False), None)  # noqa: FBT003 -- signature of `Render`
     except (Failure, OutputError) as error:
         shell.warn(f"{summary}; see `fencepost status` for the next steps: {error}")

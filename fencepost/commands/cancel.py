@@ -3,7 +3,6 @@
 from argparse import Namespace
 
 from fencepost.cli import selection
-from fencepost.cli.cancel_each import can_cancel_each, cancel_each
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, read_job, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
@@ -28,12 +27,7 @@ def _cancel(arguments: Namespace, shell: Shell) -> Exit:
         if arguments.pending and "Active" in (arguments.state or ()):
             raise InputError("--pending excludes --state Active; remove one of them")
         states = arguments.state or ((SCHEDULED, "Pending") if arguments.pending else None)
-        try:
-            return selection.run_bulk_action("cancel", states, arguments, shell, backfilled=arguments.backfilled)
-        except Failure as error:
-            if error.code != selection.NO_BULK_ROUTES or not can_cancel_each(arguments):
-                raise
-        return cancel_each(arguments, shell)
+        return selection.run_bulk_action("cancel", states, arguments, shell, backfilled=arguments.backfilled)
     if arguments.backfilled:
         raise InputError("--backfilled is not allowed with RUN; give one run, or filters")
     try:

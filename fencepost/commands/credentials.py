@@ -148,7 +148,7 @@ def names_argument(text: str) -> list[str]:
 def _list_credentials(arguments: Namespace, shell: Shell) -> Exit:
     """Print the credentials, and warn of each voter's invitation that can still be exchanged for the file-based ones."""
     shell.show(arguments, shell.client.read(api.credentials()), _credentials_table)
-    with suppress(Failure):  # an earlier release has no such list
+    with suppress(Failure):
         for each in shell.read(LIST_VOTER_INVITATIONS).invitations:
             if each.state != "closed":
                 shell.warn(f"{each.by} has invited a host to be {each.voter}; see `fencepost voter invitations`")

@@ -37,7 +37,7 @@ def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.jobs(state=arguments.state, limit=1_000).with_query(**selection.filters(arguments, shell))
     unfinished = api.unfinished(call, only_jobs=True)
     with shell.counting_unfinished(arguments, unfinished) if arguments.outstanding else nullcontext():
-        return shell.show_all(arguments, api.in_order(call, arguments.order), job_table)
+        return shell.show_all(arguments, call.with_query(order=arguments.order), job_table)
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:

@@ -47,7 +47,7 @@ def _surviving_work(arguments: Namespace, result: ScheduleDeleted, shell: Shell)
     """Yield warnings about the unfinished runs and the outstanding work of a deleted schedule."""
     name = arguments.schedule
     yield from describe_unfinished_runs(name, result)
-    # The deletion is done, whatever happens to this read. Voters before 0.7 reject its filter.
+    # The deletion is done, whatever happens to this read.
     with suppress(Failure, KeyboardInterrupt):
         if shell.client.read(api.runs(schedule=name, outstanding=True, limit=1)).value:
             yield (

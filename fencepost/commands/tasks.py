@@ -6,8 +6,7 @@ from fencepost.cli.job_text import task_table
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
-from fencepost.errors import Exit, Failure
-from fencepost.models.tasks import NEEDS_UPGRADE, NO_ROUTE
+from fencepost.errors import Exit
 
 
 def register(commands: Commands) -> None:
@@ -17,10 +16,5 @@ def register(commands: Commands) -> None:
 
 
 def _list_tasks(arguments: Namespace, shell: Shell) -> Exit:
-    try:
-        found = shell.client.read_all(api.tasks(namespace=arguments.namespace))
-    except Failure as error:
-        if error.code == NO_ROUTE:
-            raise Failure(NEEDS_UPGRADE) from error
-        raise
+    found = shell.client.read_all(api.tasks(namespace=arguments.namespace))
     return shell.show(arguments, found, task_table)

@@ -85,9 +85,6 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 size=each.schedules,
                 names=f"{health.stranded_name(each)}{absent}",
             )
-    for call in (status.uncalled or ()) if status.stranded is None else ():  # all that an older owner reports
-        namespace, _, name = call.name.partition("/")
-        yield Finding(f"{call.name} cannot run: {call.says}.", name, namespace, next_step="")
 
 
 @catalog.define(
@@ -165,8 +162,6 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
             size=each.attempts,
         )
     yield from late.unknown_work(status)
-    if status.unresolved and not status.unresolved_hosts and not status.past_timeout:  # from an older voter
-        yield Finding(f"{plural(status.unresolved, 'run')} with an unknown outcome.", count=status.unresolved)
 
 
 @catalog.define(

@@ -91,7 +91,7 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause="The owner keeps refusing a worker: connections are scarce, its credential exceeds a limit, another process"
-    " has its name, or its ledger belongs to another cluster or a later generation.",
+    " has its name, its release is too old, or its ledger belongs to another cluster or a later generation.",
     next_step=f"`fencepost status` gives the reason. For a ledger, see {cite('docs/incidents/disaster-recovery.md')}.",
 )
 def _worker_refused(status: StatusForm) -> Iterator[Finding]:
@@ -111,7 +111,8 @@ def _worker_no_capacity(status: StatusForm) -> Iterator[Finding]:
     for worker in status.workers or ():
         if health.worker_state(worker, status) is WorkerState.NO_CAPACITY and worker.name not in stopped:
             disk = [ConditionKey("worker_disk", "", worker.host or worker.name)] if _is_disk_low(worker) else []
-            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name, explained_by=disk)
+            causes = [*disk, ConditionKey("worker_refused", "", worker.name.partition("/")[0])]
+            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name, explained_by=causes)
 
 
 def _is_disk_low(worker: WorkerForm) -> bool:

@@ -105,7 +105,7 @@ class BulkRun:
             fetched = await account.fetch(selection.with_query(after=self._after))
             if fetched.value is None or fetched.stale:
                 raise Failure(fetched.error or "No owner is reachable.")
-            page = bulk.selected(selection, fetched.value)
+            page = fetched.value
             self._after = page.next
             matches = self._take_previewed(page)
             if self._action == "rerun":

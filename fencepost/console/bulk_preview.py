@@ -174,8 +174,7 @@ def _with_overrides(errors: Sequence[ErrorChoice], overridden: Sequence[MatchFor
 
     def override(match: MatchForm) -> MatchForm:
         found = by_id.get(match.run.run_id) if match.run and match.refusal not in _WITHHELD else None
-        # An older voter reveals what a match needs only by refusing it.
-        return match if found is None else replace(found, needs=needed_overrides(match) or UNSET)
+        return match if found is None else found
 
     for each in errors:
         matches = list(map(override, each.group.matches)) if each.is_ticked else each.group.matches

@@ -49,5 +49,4 @@ class Readiness:
             response = await asyncio.wait_for(self._voters.send(request), TIMEOUT_S)
         except (NotSent, ResponseLost, TimeoutError):
             return False
-        # A voter before 0.6.0 lacks the check and asks for a token. It is taken for ready, because it responds.
-        return response is not None and response.status in {HTTPStatus.OK, HTTPStatus.UNAUTHORIZED}
+        return response is not None and response.status == HTTPStatus.OK

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal, NamedTuple
 from urllib.parse import urlencode
@@ -21,7 +21,6 @@ HEIGHT: Final = 96
 MIN_HEIGHT: Final = 5
 """Keeps one failure visible among thousands of successes."""
 HOUR_S: Final = 3_600
-NEEDS_UPGRADE: Final = "A task's chart needs release 0.10.0 or later; upgrade the voters."
 
 
 class Range(NamedTuple):
@@ -113,7 +112,6 @@ class Chart:
     bars: list[Bar]
     scale: int
     totals: list[Figure]
-    is_by_failure: bool
 
 
 def problem_times(conditions: Sequence[Condition]) -> list[str]:
@@ -150,17 +148,12 @@ async def load_chart(
     limit = chosen.bars + HOUR_S // chosen.bar_s
     call = api.history(until=until, span_s=chosen.bar_s, limit=limit, namespace=namespace, task=task)
     fetched = await ctx.read(call.with_query(by_failure=True), fresh_s=chosen.refresh_s)
-    is_by_failure = fetched.code != "bad_request"  # older voters reject the parameter
-    if not is_by_failure and task:
-        fetched = replace(fetched, error=NEEDS_UPGRADE)
-    elif not is_by_failure:
-        fetched = await ctx.read(call, fresh_s=chosen.refresh_s)
     # A response says nothing about the periods that began after it.
     begun = [span for span in fetched.rows if _unix_ms(parse_time(span.at)) <= (fetched.at_ms or 0)]
     spans = begun[-chosen.bars :]
     scale = round_scale(max((sum(span.states.values()) for span in spans), default=0))
     scope = {"namespace": namespace, "task": task}
-    list_query = {**scope, "range": task and ctx.param("range"), "by_failure": "true" if is_by_failure else None}
+    list_query = {**scope, "range": task and ctx.param("range"), "by_failure": "true"}
     return Chart(
         fetched=fetched,
         range=chosen,
@@ -168,7 +161,6 @@ async def load_chart(
         bars=[_build_bar(span, chosen, scale, "jobs" if task else "runs", list_query) for span in spans],
         scale=scale,
         totals=list(count_outcomes(spans)),
-        is_by_failure=is_by_failure,
     )
 
 

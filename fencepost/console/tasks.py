@@ -9,7 +9,7 @@ from fencepost.client import api
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.models.queries import MAX_ROWS
-from fencepost.models.tasks import NEEDS_UPGRADE, NO_ROUTE, TaskForm, worst_first
+from fencepost.models.tasks import TaskForm, worst_first
 
 CHART_HEIGHT: Final = 24
 BAR_PITCH: Final = 5
@@ -29,8 +29,6 @@ class Bar(NamedTuple):
 async def load_tasks(ctx: PageContext, namespace: str | None = None) -> Fetched[list[TaskForm]]:
     """Fetch the figures of the user's tasks, with the most failures first."""
     found = await ctx.search(api.tasks(namespace=namespace, limit=MAX_ROWS), "after", fresh_s=SLOW_REFRESH_S)
-    if found.code == NO_ROUTE:
-        return Fetched(error=NEEDS_UPGRADE)
     return replace(found, value=found.value and worst_first(found.value))
 
 

@@ -41,6 +41,7 @@ from fencepost.doctor.stuck_slots import check_stuck_slots
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 from fencepost.models.cluster import StatusForm, WorkersForm
+from fencepost.models.min_version import MIN_VERSION
 from fencepost.runner.settings import Timing
 
 WORKER_LOW_BYTES: Final = 80 << 20
@@ -48,7 +49,7 @@ WORKER_LOW_BYTES: Final = 80 << 20
 CLOCK_TOLERANCE_S: Final = 2.0
 _RELEASED_CODES: Final = {"stranded": "work", "long_wait": "work"}
 """The `check` of conditions that doctor reported before they had names."""
-_AUTHENTICATED: Final = (HTTPStatus.OK, HTTPStatus.NOT_FOUND)  # older voters lack /v1/scope
+_UNSUPPORTED_RELEASES: Final = tuple(f"0.{minor}." for minor in range(MIN_VERSION))
 _ConditionKey = tuple[str | None, str, str, str]
 """The cluster ID, and the name, namespace and subject of a condition."""
 
@@ -308,6 +309,9 @@ def _check_versions(own_version: str, responding: Mapping[str, Probe]) -> Check:
     if not others:
         return "versions", "good", f"all voters run fencepost {own_version}"
     listed = ", ".join(f"{name} runs {version}" for name, version in others.items())
+    if any(version.startswith(_UNSUPPORTED_RELEASES) for version in others.values()):
+        fix = f"stop every process and upgrade it, or use that release's doctor. See {cite('docs/operate/upgrade.md')}"
+        return "versions", "wrong", f"{listed}, which fencepost {own_version} does not work with: {fix}"
     return (
         "versions",
         "note",
@@ -400,7 +404,7 @@ def _credential_mismatches(
 
     Yields nothing if a running voter accepts it, as after `join`. `worker` is None for a client's token.
     """
-    if any(probe.status in _AUTHENTICATED for probe in voters.values()):
+    if any(probe.status == HTTPStatus.OK for probe in voters.values()):
         return
     verdict: Verdict = "wrong" if any(probe.status for probe in voters.values()) else "note"
     whose = f"the credential of {worker}" if worker else "this credential"
@@ -424,7 +428,7 @@ def _check_admission(voters: Mapping[str, Probe], *, is_secret: bool) -> Iterato
         yield "voters", "note", f"no voter is running: connection refused at {_join_names(voters)}"
         return
     # A secret's expired certificate is not presented, and a voter asks for one only after it has accepted the token.
-    statuses = (*_AUTHENTICATED, HTTPStatus.FORBIDDEN) if is_secret else _AUTHENTICATED
+    statuses = (HTTPStatus.OK, HTTPStatus.FORBIDDEN) if is_secret else (HTTPStatus.OK,)
     accepting = {url: probe for url, probe in voters.items() if probe.status in statuses}
     if accepting:
         yield (

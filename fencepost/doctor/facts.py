@@ -44,7 +44,7 @@ class ClusterView(Struct, frozen=True):
 
 
 class CredentialScope(Struct, frozen=True):
-    """The response of `/v1/scope`; `pools` is None if all are allowed, and older voters omit the rest."""
+    """The response of `/v1/scope`; `pools` is None if all are allowed."""
 
     pools: frozenset[str] | None = None
     urls: tuple[str, ...] = ()

@@ -29,7 +29,7 @@ class OwnerView(msgspec.Struct, frozen=True):
 
 
 NO_VIEW: Final = OwnerView(voter="", owner=None, term=0)
-"""Stands for a refused probe, as from a release before 0.6.0. It shows only that the address is alive."""
+"""Stands for a refused probe. It shows only that the address is alive."""
 
 
 def read_view(status: int, body: bytes) -> OwnerView | None:

@@ -89,7 +89,7 @@ LOST_RESULT_CODES: Final = frozenset({"job_outcome_unknown", "key_before_restore
 
 
 UNCHECKED: Final = "This work may already be done; check its effects first."
-"""The caution of a command whose work nothing has examined, such as one that an older voter suggests."""
+"""The caution of a command whose work nothing has examined, such as one in a result that an earlier release stored."""
 
 
 class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "last": "to", "line": "command"}):
@@ -197,5 +197,5 @@ def retry_now_command(run_id: str) -> str:
 
 
 def cautioned_commands(actions: Sequence[ActionForm], commands: Sequence[str]) -> list[tuple[str | None, str]]:
-    """Return the caution and command of each backfill that a resolution suggests. Older voters send only `commands`."""
+    """Return the caution and command of each backfill that a resolution suggests. Old stored results have only `commands`."""
     return [(each.caution, each.command) for each in actions] or [(UNCHECKED, command) for command in commands]

@@ -229,7 +229,7 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     endpoint: Annotated[str, Meta(pattern=rf"^({NAME_PATTERN}/)?{NAME_PATTERN}\Z")] | None = None
     command: CommandTarget | None = None
     body: Literal["text", "events", "discord", "teams", "pagerduty"] = "text"
-    routing_key: SecretName | UnsetType = UNSET  # not sent unless set: older voters reject unknown fields
+    routing_key: SecretName | UnsetType = UNSET
     run_in: Name | UnsetType = UNSET
     pool: Name = "default"
 

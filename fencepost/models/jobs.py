@@ -216,7 +216,7 @@ class JobBatchResult(Struct, frozen=True):
 
 
 def key_in_batch(key: str, namespace: str, job_id: str) -> str:
-    """Return the idempotency key of one job of a batch, whether it is sent in the batch or, to an older voter, alone."""
+    """Return the idempotency key of one job of a batch."""
     return derive_key(key, f"submit {namespace}/{job_id}")
 
 

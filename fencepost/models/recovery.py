@@ -106,7 +106,7 @@ class SkippedMeanwhile(Struct, rename={"first": "from", "last": "to"}):
     action: ActionForm | UnsetType = UNSET
 
     def backfill(self, *, include_skipped: bool) -> ActionForm:
-        """Return `action`, or for an older voter a backfill with the default caution."""
+        """Return `action`, or for an old stored result a backfill with the default caution."""
         return self.action or ActionForm(
             verb="backfill", schedule=self.schedule, first=self.first, last=self.last, include_skipped=include_skipped
         )

@@ -61,7 +61,7 @@ _RESTORED_TASK: Final = RecoveryAdvice(
 
 
 def advice_for(engine: str | None, *, is_restored: bool, in_pod: bool) -> RecoveryAdvice:
-    """Return the advice for an `UnknownForm.engine` or, from an older voter, for its `kind`."""
+    """Return the advice for an `UnknownForm.engine`."""
     if is_restored and engine in {IN_PROCESS, "task"}:
         return _RESTORED_TASK
     if in_pod and not is_restored:

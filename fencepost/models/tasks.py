@@ -2,15 +2,10 @@
 
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.wording import format_duration
-
-NO_ROUTE: Final = "not_found"
-"""The error code with which a voter before 0.5.0 answers."""
-NEEDS_UPGRADE: Final = "Task statistics need release 0.5.0 or later; upgrade the voters."
 
 
 class JobCount(Struct, frozen=True):

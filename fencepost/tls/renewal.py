@@ -105,8 +105,8 @@ class Renewal:
     async def _obtain(self, request: bytes) -> tuple[bytes, bool]:
         """Return a certificate, and whether it was issued by proof.
 
-        That is tried when the certificate is invalid, and when the next start may have an expired one. Voters before
-        0.4 refuse it, as does a proxy that requires a certificate.
+        That is tried when the certificate is invalid, and when the next start may have an expired one. A proxy that
+        requires a certificate refuses it.
         """
         if self._issue_by_proof is not None and (self.is_invalid or not self._is_file_kept):
             try:

@@ -44,7 +44,7 @@ def fence_op(worker: str, request: FenceRequest) -> FenceOp:
 
 
 def report_op(worker: str, report: AnyReport) -> ReportOp:
-    """Build the op that records a report, adding the result to a stop that a worker before 0.3 confirmed."""
+    """Build the op that records a report. A stop from a worker or ledger before 0.3 has its result only in its text."""
     if isinstance(report, ConfirmStopped) and report.result is UNSET:
         report = replace(report, result=result_from_evidence(report.evidence, report.exit_code))
     return ReportOp(worker, report)

@@ -55,8 +55,9 @@ class Witnesses:
         history = owned.history
         if poll.generation != history.inherited.generation:
             return None  # a restore drops history on purpose, and starts a new generation
-        seen = poll.witnessed or Witnessed(poll.epoch)  # a worker before 0.4.0 sends only its epoch
-        report = await self._find_confirmed_rollback(owned, principal.name, seen)
+        if poll.witnessed is None:
+            return None
+        report = await self._find_confirmed_rollback(owned, principal.name, poll.witnessed)
         if report is None:
             return None
         # A worker could invent unsigned evidence. One that serves only some work must not be able to halt the rest.

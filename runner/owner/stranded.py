@@ -309,12 +309,12 @@ def _follow_edit(db: sqlite3.Connection, work: Waiting, fleet: Fleet, version: i
     schedule = None if run is None else queries.schedule(db, run.schedule_id)
     if run is None or schedule is None or (target := edited_target(db, run, schedule, version)) is None:
         return None
-    problem = fleet.diagnose(target, schedule.spec.pool, run.namespace, not_idempotent=work.not_idempotent)
+    problem = fleet.diagnose(target, schedule.spec.pool, run.namespace)
     return None if problem is not None and problem.waits else FollowEdit(run.run_id, schedule.definition_revision)
 
 
 def _worker_problem(work: Waiting, fleet: Fleet) -> TargetProblem | None:
-    problem = fleet.diagnose(work.target, work.pool, work.namespace, not_idempotent=work.not_idempotent)
+    problem = fleet.diagnose(work.target, work.pool, work.namespace)
     return problem if problem is not None and problem.waits and not (problem.refused and work.lacks_params) else None
 
 

@@ -27,7 +27,7 @@ from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind, required_capability, user_of
 from fencepost.worker.protocol.slots import Occupancy
-from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, extensions_of
+from fencepost.worker.protocol.targets import extensions_of
 
 # A worker that has missed two polls gets no new claims, since they would only be fenced.
 FRESH_POLLS = 2.0
@@ -115,33 +115,17 @@ def most_free_first(capacities: Iterable[WorkerCapacity]) -> list[WorkerCapacity
     return sorted(capacities, key=lambda capacity: (-capacity.free, capacity.contact.worker))
 
 
-def required_extensions(target: Target, *, not_idempotent: bool) -> frozenset[str]:
-    """Return what a worker must support. Under `false`, it must tell a request for a retry from other failures."""
-    used = extensions_of(target)
-    return used | {IDEMPOTENT_EXTENSION} if not_idempotent else used
-
-
 def _first_run_of(spec: ScheduleSpec, new_run_id: str, target: Target, schedule_id: str) -> Claimable:
     lane = Lane.JOB if spec.is_job else Lane.SCHEDULE
-    not_idempotent = spec.idempotent is False
-    return claimable_with(
-        new_run_id, spec.namespace, spec.pool, target, schedule_id, lane, not_idempotent=not_idempotent
-    )
+    return claimable_with(new_run_id, spec.namespace, spec.pool, target, schedule_id, lane)
 
 
 def claimable_with(
-    run_id: str,
-    namespace: str,
-    pool: str,
-    target: Target,
-    schedule_id: str,
-    lane: Lane = Lane.SCHEDULE,
-    *,
-    not_idempotent: bool = False,
+    run_id: str, namespace: str, pool: str, target: Target, schedule_id: str, lane: Lane = Lane.SCHEDULE
 ) -> Claimable:
     """Return the first attempt of a run that is not a webhook delivery."""
     call = target_bytes(target) if isinstance(target, TaskTarget) else None
-    needs, extensions = required_capability(target), required_extensions(target, not_idempotent=not_idempotent)
+    needs, extensions = required_capability(target), extensions_of(target)
     return Claimable(
         run_id,
         namespace,

@@ -128,9 +128,7 @@ class AttemptHistory:
         if run is None or attempt is None or target is None:
             return None
         worker = next((each for each in self._connected if each.incarnation == attempt.incarnation), None)
-        claimable = claimable_with(
-            run.run_id, run.namespace, run.pool, target, run.schedule_id, not_idempotent=run.idempotent is False
-        )
+        claimable = claimable_with(run.run_id, run.namespace, run.pool, target, run.schedule_id)
         if run.kind != "task" and (claimable.user is None or (worker is not None and worker.users is not None)):
             return None
         version = attempt.incarnation if worker is None else worker.code_version

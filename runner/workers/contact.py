@@ -40,6 +40,7 @@ class Contact:
         reserve: its free slots that only notifications may use.
         leaves: it is shutting down gracefully.
         extensions: the target extensions that it supports (`worker.protocol.targets`).
+        is_too_old: its release is before 0.8.0, so it gets no work. Those of 0.8.0 to 0.11.0 send identical polls.
         listed_pools: the pools to which its configuration restricts it, if any.
         omitted_pools: pools that its credential names but that restriction excludes.
         users: the users that it allows; None if it does not list them.
@@ -74,6 +75,7 @@ class Contact:
     reserve: int = 0
     leaves: bool = False
     extensions: frozenset[str] = frozenset()
+    is_too_old: bool = False
     denied_pools: frozenset[str] = frozenset()
     listed_pools: frozenset[str] | None = None
     omitted_pools: frozenset[str] = frozenset()
@@ -99,12 +101,6 @@ class Contact:
             return None
         return Occupancy(self.slot_limits, self.taken)
 
-    @property
-    def offers_last_slot(self) -> bool:
-        """Whether exactly one slot is free, in all or for some kind or pool. It may be reserved (`sharing`)."""
-        occupied = self.occupancy()
-        return self.slots == 1 or (occupied is not None and 1 in occupied.free_by_group.values())
-
     def slot_group(self, kind: Kind, pool: str) -> SlotGroup:
         """Return the kind and pool whose slot limits apply; each is None if it has no separate limit."""
         return (None, None) if self.slot_limits is None else self.slot_limits.group_of(kind, pool)
@@ -125,7 +121,7 @@ class Contact:
         return needs in self.tasks if kind == "task" else self.accepts_kind(kind)
 
     def may_allow(self, user: str | None) -> bool:
-        """Whether the worker allows a command's `user`, or is too old to tell."""
+        """Whether the worker allows a command's `user`, or has too many users to list."""
         return user is None or self.users is None or user in self.users
 
     def serves_scope(self, pool: str, namespace: str) -> bool:

@@ -11,12 +11,12 @@ from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_PO
 from fencepost.models.definitions import RetryBody, ScheduleBody
 from fencepost.models.jobs import JobBody
 from fencepost.runner.ids import is_worker_listed
-from fencepost.runner.workers.assignment import required_extensions
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
+from fencepost.worker.protocol.targets import extensions_of
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.task_policy import NOT_IDEMPOTENT
 
@@ -45,11 +45,9 @@ class Fleet:
         self._with_choices: dict[str, set[str]] = {}
         self._defaults: dict[tuple[str, str, str], set[str]] = {}
 
-    def diagnose(
-        self, target: Target | None, pool: str, namespace: str, *, not_idempotent: bool = False
-    ) -> TargetProblem | None:
+    def diagnose(self, target: Target | None, pool: str, namespace: str) -> TargetProblem | None:
         """Return why some or all workers cannot run a target, or None. Without a target, check only the pool."""
-        used = frozenset[str]() if target is None else required_extensions(target, not_idempotent=not_idempotent)
+        used = frozenset[str]() if target is None else extensions_of(target)
         key = (pool, namespace, used, *(() if target is None else self._requirements(target)))
         if key not in self._problems:
             problem = self._diagnose_among(self._distinct, target, used, pool, namespace)
@@ -65,7 +63,13 @@ class Fleet:
         # An application's embedded workers come and go with it, so the task is the better clue while none is up.
         names_task = isinstance(target, TaskTarget) and (serving or not workers)
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
-        return self._diagnose_target(target, used, serving) if problem is None and target is not None else problem
+        if problem is not None or target is None:
+            return problem
+        current = [each for each in serving if not each.is_too_old]
+        if serving and not current:
+            message = f"its workers are too old: upgrade Fencepost on {_names(serving)}"
+            return TargetProblem("version", kind_of(target), message)
+        return self._diagnose_target(target, used, current)
 
     def worker_names(self) -> list[str]:
         return [each.worker for each in self._connected]

@@ -19,10 +19,10 @@ from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.runner.workers.offers import OfferBook
 from fencepost.runner.workers.worker_groups import ConnectedWorkers, WorkerGroup, WorkerGroups
-from fencepost.worker.protocol import MAX_ITEMS, Accept, Binding, Held, Poll, Reports, SlotUpdate
+from fencepost.worker.protocol import MAX_ITEMS, Binding, Held, Poll, Reports, SlotUpdate
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, Taken
-from fencepost.worker.protocol.targets import supported_extensions
+from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
 INSTANCE_RETENTION_S: Final = 600.0
@@ -212,6 +212,7 @@ class WorkerRegistry:
             since_s=served_s if same is None else same.since_s,
             serves=None if poll.serves is None else frozenset(poll.serves),
             extensions=supported_extensions().intersection(poll.extensions),
+            is_too_old=IDEMPOTENT_EXTENSION not in poll.extensions,
             tasks=tasks,
             slot_limits=poll.places,
             taken=free.taken,
@@ -227,6 +228,8 @@ class WorkerRegistry:
             update_number=0 if overtaking is None else overtaking.update_number,
             reported=frozenset() if overtaking is None else overtaking.reported,
         )
+        if contact.is_too_old:  # its polls still count, so that its running attempts are not lost and can be stopped
+            contact = replace(contact, slots=0, reserve=0)
         self._store(contact)
         self._contacts.move_to_end(worker)
         return contact
@@ -237,20 +240,11 @@ class WorkerRegistry:
         self._groups.put(contact)
 
     def record_reports(self, worker: str, message: Reports) -> None:
-        """Count the slots that a worker's reports have freed, so that the command that records them can refill those.
-
-        An older worker sends no slot update. It polls again by itself only if it was full, so it may need an answer.
-        """
+        """Count the slots that a worker's reports have freed, so that the command that records them can refill those."""
         contact, update = self._contacts.get(worker), message.slot_update
-        if contact is None or contact.revoked:
+        if contact is None or contact.revoked or contact.is_too_old or update is msgspec.UNSET:
             return
-        if update is msgspec.UNSET:
-            ended = (
-                contact.held.get((each.run_id, each.attempt)) for each in message.items if type(each) is not Accept
-            )
-            if contact.offers_last_slot and any(row is not None and row.phase != "ended" for row in ended):
-                self.polls.wake(worker, answer=True)
-        elif _is_same_process(contact, update) and message.number > max(contact.number, contact.update_number):
+        if _is_same_process(contact, update) and message.number > max(contact.number, contact.update_number):
             reported = frozenset((each.run_id, each.attempt) for each in message.items)
             unlisted = {(each.run_id, each.attempt) for each in update.unlisted or ()}
             if reported & unlisted:

@@ -10,18 +10,17 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Pool
 from fencepost.runner.checkpoint.tables import queries, time_jumps
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.schema import NOT_IDEMPOTENT, Lane
 from fencepost.runner.checkpoint.tables.set_aside import Causes, Obstacle
-from fencepost.runner.workers.assignment import WorkerCapacity, can_run, required_extensions
+from fencepost.runner.workers.assignment import WorkerCapacity, can_run
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.capacity_sample import CapacitySample
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.sharing import PoolSlots, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.worker.protocol.kinds import Kind, user_of
-from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, Target, supported_extensions
+from fencepost.worker.protocol.targets import Target, extensions_of, supported_extensions
 
-_REQUIREMENTS: Final = f"SELECT schedule_id, digest, {NOT_IDEMPOTENT} FROM runs WHERE run_id = ?"  # noqa: S608 -- a constant
+_REQUIREMENTS: Final = "SELECT schedule_id, digest FROM runs WHERE run_id = ?"
 
 
 class Reservations:
@@ -103,13 +102,13 @@ class TargetSupport:
         """Return the run with its target's user and extensions. A corrupt target requires nothing."""
         if self._all_current and not run.may_name_user:
             return run
-        schedule_id, digest, not_idempotent = self._db.execute(_REQUIREMENTS, (run.run_id,)).fetchone()
+        schedule_id, digest = self._db.execute(_REQUIREMENTS, (run.run_id,)).fetchone()
         if digest not in self._by_digest:
             self._by_digest[digest] = queries.verified_target(self._db, schedule_id, digest)
         target = self._by_digest[digest]  # a corrupt target is never sent to a worker
         if target is None:
             return run
-        return replace(run, extensions=required_extensions(target, not_idempotent=not_idempotent), user=user_of(target))
+        return replace(run, extensions=extensions_of(target), user=user_of(target))
 
     def with_routing(self, run: Claimable) -> Claimable:
         """Return the run with the workers and versions that it avoids."""
@@ -153,8 +152,6 @@ class FreeWorkers:
             return Obstacle(due_ms, by_clocks=True)
         run = support.with_target(run)
         if not self._accepts(run):
-            if IDEMPOTENT_EXTENSION in run.extensions and run.lane == Lane.SCHEDULE:
-                causes.held.add(run.schedule_id)  # an edit of the schedule can lift this requirement
             causes.needs.add(run.needs or "")
             return Obstacle()
         routed = support.with_routing(run)

@@ -36,6 +36,7 @@ from fencepost.worker.protocol import (
     Reports,
 )
 from fencepost.worker.protocol.slots import Places, Taken
+from fencepost.worker.protocol.targets import supported_extensions
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
@@ -44,7 +45,17 @@ from tests.support.runner import Voter, running, tick, trigger_run, voter
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "admission.yaml"
 DOCUMENT = document()
 TOKENS = {"w1": b"tok-w1w1w1w1w1w1w1", "w2": b"tok-w2w2w2w2w2w2w2", "ann": b"tok-annannannannann"}
-POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0, slots=4, held=[])
+POLL = Poll(
+    version=1,
+    incarnation="i1",
+    ledger="l1",
+    life=1,
+    number=1,
+    epoch=0,
+    slots=4,
+    held=[],
+    extensions=sorted(supported_extensions()),
+)
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:

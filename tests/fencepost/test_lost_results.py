@@ -74,9 +74,8 @@ def test_result_in_the_backup_is_returned():
     assert decoded(asyncio.run(change(owner, "/v1/apply", {"schedules": [TICK]}, 1)))["again"]
 
 
-@pytest.mark.parametrize("older_voter", [{}, {"certainty": "not_done"}])
-def test_cli_exits_with_3_and_suggests_no_retry(response, older_voter, tmp_path, capsys):
-    with ScriptedVoter(responds_json(response[0], response[1] | older_voter)) as voter:
+def test_cli_exits_with_3_and_suggests_no_retry(response, tmp_path, capsys):
+    with ScriptedVoter(responds_json(response[0], response[1])) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main(["trigger", "demo/tick", "--key", key(2), "--config", config]) == 3
     errors = capsys.readouterr().err

@@ -163,7 +163,7 @@ def test_a_dry_run_exit_code_shows_whether_anything_would_change(
             )
             == code
         )
-    assert voter.requests[0].line == "POST /v1/apply?dry_run=true&source=file&strict=false HTTP/1.1"
+    assert voter.requests[0].line == "POST /v1/apply?dry_run=true&source=file HTTP/1.1"
 
 
 def test_a_bad_schedule_file_is_never_sent(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,4 +1,4 @@
-"""An adopted ledger with remote jobs, earlier releases and a reverted voter. See also `containers/`."""
+"""An adopted ledger with remote jobs, commands and a reverted voter. See also `containers/`."""
 
 import shutil
 
@@ -7,9 +7,8 @@ import pytest
 from tests.processes.test_remote_adoption import ENDPOINT, SCHEDULE
 from tests.processes.test_rollback import restart_voter, trigger, wait_for_state
 from tests.support.instances import share_volume, start_sibling
-from tests.support.processes import ROOT, Cluster, events, running_cluster, wait_for
+from tests.support.processes import Cluster, events, running_cluster, wait_for
 from tests.support.receiver import write_secret
-from tests.support.releases import release_build
 from tests.support.remote_engines import TOKEN, RemoteService
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
@@ -37,14 +36,10 @@ def test_a_remote_job_is_followed_to_its_result(tmp_path, request):
     assert (tmp_path / "job.effects").read_text() == "1\n"
 
 
-@pytest.mark.parametrize(
-    "release", [None, *(pytest.param(each, marks=pytest.mark.exhaustive) for each in ("0.4.0", "0.2.0"))]
-)
-def test_a_command_is_adopted_from_the_worker_and_reported_to_the_voter_of_a_release(tmp_path, release):
-    build = release_build(release) if release else ROOT
-    cluster = share_volume(Cluster(tmp_path, voters=1, init_with=build), "slots = 1\n")
+def test_a_command_is_adopted_and_reported(tmp_path):
+    cluster = share_volume(Cluster(tmp_path, voters=1), "slots = 1\n")
     try:
-        cluster.start("node1", "worker", program=build)
+        cluster.start("node1", "worker")
         cluster.wait_for_owner()
         cluster.apply(LONG_JOB)
         run_id = trigger(cluster, "long")
@@ -53,8 +48,8 @@ def test_a_command_is_adopted_from_the_worker_and_reported_to_the_voter_of_a_rel
         cluster.kill("worker")
         wait_for("the adoption", lambda: events(cluster, "worker2", "attempt_resumed"))
         assert wait_for("its output", lambda: cluster.cli("logs", run_id).stdout) == "hello\n"
-        if release is None:  # the adopter's only slot is taken, although it lists no attempt
-            assert [each["takes_nothing"] for each in cluster.json("status")["workers"]] == [False, False]
+        # The adopter's only slot is taken, although it lists no attempt.
+        assert [each["takes_nothing"] for each in cluster.json("status")["workers"]] == [False, False]
         release_jobs(tmp_path)
         wait_for_state(cluster, run_id, "Succeeded")
         wait_for("the release", lambda: events(cluster, "worker2", "ledger_released"))

@@ -6,8 +6,7 @@ from itertools import cycle
 import pytest
 
 import fencepost
-from tests.support.processes import ROOT, STABLE_OWNER, Cluster, wait_for
-from tests.support.releases import release_build
+from tests.support.processes import STABLE_OWNER, Cluster, wait_for
 
 pytestmark = pytest.mark.processes
 
@@ -48,15 +47,14 @@ CURRENCIES = {"shop_old": "HRK", "shop_new": "EUR"}
 
 
 @contextmanager
-def deployment(folder, voter=ROOT, new_worker=ROOT):
-    """Run a worker for each version of the shop, on the given builds of Fencepost."""
-    init_with = None if new_worker == ROOT else new_worker  # a worker before 0.3.0 needs `pools` in its file
-    cluster = Cluster(folder, voters=1, workers=2, init_with=init_with).set_timing(poll_s=0.5, **STABLE_OWNER)
+def deployment(folder):
+    """Run a worker for each version of the shop."""
+    cluster = Cluster(folder, voters=1, workers=2).set_timing(poll_s=0.5, **STABLE_OWNER)
     for module, currency in CURRENCIES.items():
         (folder / f"{module}.py").write_text(SHOP.format(currency=currency))
     try:
-        cluster.start("node1", program=voter)
-        cluster.start("worker", program=new_worker, options=["--tasks", "shop_new"])
+        cluster.start("node1")
+        cluster.start("worker", options=["--tasks", "shop_new"])
         cluster.start("worker2", options=["--tasks", "shop_old"])
         wait_for("both workers", lambda: len((cluster.json("status") or {}).get("workers") or ()) == 2)
         with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
@@ -169,24 +167,3 @@ def test_a_renamed_task_and_a_foreign_user_are_reported_before_they_are_due(shop
     for job in jobs:
         job.cancel()
     assert cluster.cli("delete", "ops/dump").returncode == 0
-
-
-@pytest.mark.host
-def test_a_refusal_by_a_worker_of_release_0_2_goes_to_another_worker(tmp_path):
-    with deployment(tmp_path, new_worker=release_build("0.2.0")) as (cluster, client):
-        assert cluster.cli("drain", "worker2").returncode == 0
-        job = submit(client, "charge", "order", currency="HRK")
-        wait_for("the refusal", lambda: any(reasons(cluster, job)))
-        assert cluster.cli("undrain", "worker2").returncode == 0
-        assert job.wait(60).state == "Succeeded"
-        assert (reasons(cluster, job), charged(cluster, "order")) == (["not_started", None], ["order shop_old"])
-
-
-@pytest.mark.host
-def test_voters_of_release_0_2_retry_an_import_error_and_end_a_refusal(tmp_path):
-    with deployment(tmp_path, voter=release_build("0.2.0")) as (cluster, client):
-        with missing_dependency(cluster):
-            job = submit(client, "isolated", "import")
-            wait_for("a failure", lambda: "not_started" in reasons(cluster, job))
-        assert (job.wait(60).state, len(charged(cluster, "import"))) == ("Succeeded", 1)
-        assert submit(client, "charge", "invalid", currency="XXX").wait(60).reason == "refused"

@@ -4,8 +4,7 @@ import re
 
 import pytest
 
-from tests.support.processes import ROOT, Cluster, wait_for
-from tests.support.releases import release_build
+from tests.support.processes import Cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
 pytestmark = pytest.mark.processes
@@ -23,18 +22,13 @@ command = { argv = ["sh", "-c", "echo $FENCEPOST_SUBJECT >> paged"] }
 """
 
 
-@pytest.mark.parametrize(
-    ("release", "slots"),
-    [(None, 1), pytest.param("0.2.0", 2, marks=pytest.mark.host)],
-    ids=["reserve", "old worker"],
-)
-def test_a_job_that_hangs_does_not_block_its_alert(tmp_path, release, slots):
-    cluster = Cluster(tmp_path, 1, 1, init_with=release and release_build(release))
+def test_a_job_that_hangs_does_not_block_its_alert(tmp_path):
+    cluster = Cluster(tmp_path, 1, 1)
     (config,) = tmp_path.glob("*/worker.toml")
-    config.write_text(re.sub(r"(?m)^slots = \d+", f"slots = {slots}", config.read_text()))
+    config.write_text(re.sub(r"(?m)^slots = \d+", "slots = 1", config.read_text()))
     try:
         cluster.start_voters()
-        cluster.start("worker", program=ROOT if release is None else release_build(release))
+        cluster.start("worker")
         hangs = f"{RECORD_LAUNCH}; {WAIT_FOR_RELEASE}"
         cluster.apply(RULE + command_schedule("hangs", hangs))
         wait_for("its launch", lambda: launches(tmp_path, "hangs"))

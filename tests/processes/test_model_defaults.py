@@ -1,4 +1,4 @@
-"""A model's default values, with the real clients of earlier releases."""
+"""A model's default values, on real processes."""
 
 import json
 from contextlib import contextmanager
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.support.processes import ROOT, STABLE_OWNER, Cluster, wait_for
-from tests.support.releases import release_build, run_python
+from tests.support.releases import run_python
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
@@ -36,11 +36,6 @@ def submit(job_id, **fields):
 client = fencepost.Client.from_config(sys.argv[1])
 print(json.dumps([submit(job_id, **fields) for job_id, fields in json.loads(sys.argv[2])]))
 """
-RELEASES = ("0.3.0", "0.4.0", "current")
-
-
-def build(release):
-    return ROOT if release == "current" else release_build(release)
 
 
 @contextmanager
@@ -56,9 +51,9 @@ def shop(folder, currency="EUR", isolation=""):
         cluster.stop()
 
 
-def submit(cluster, release, jobs, *, imported=False):
-    program = MODEL + (TASK.format(isolation="") if imported else "") + SUBMIT
-    done = run_python(build(release), "-c", program, cluster.dir / "operator.toml", json.dumps(jobs))
+def submit(cluster, jobs):
+    program = MODEL + TASK.format(isolation="") + SUBMIT
+    done = run_python(ROOT, "-c", program, cluster.dir / "operator.toml", json.dumps(jobs))
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 
@@ -69,18 +64,7 @@ def payments(cluster, count):
     return sorted(path.read_text().splitlines())
 
 
-def test_every_client_recognizes_the_jobs_of_every_other(tmp_path):
-    with shop(tmp_path) as cluster:
-        for release in RELEASES:
-            assert submit(cluster, release, [(release, {})]) == [True]
-        for release in RELEASES:
-            answers = submit(cluster, release, [(each, f) for f in ({}, {"currency": "GBP"}) for each in RELEASES])
-            assert answers[:3] == [False] * 3, release
-            assert all("may be the same work" in each and "another id" not in each for each in answers[3:])
-        assert payments(cluster, 3) == ["0.3.0 EUR amount currency note", "0.4.0 EUR amount", "current EUR amount"]
-
-
 def test_an_isolated_task_gets_the_default_of_its_submitter(tmp_path):
     with shop(tmp_path, "USD", ', isolation="process"') as cluster:
-        submit(cluster, "current", [("a", {})], imported=True)
+        submit(cluster, [("a", {})])
         assert payments(cluster, 1) == ["a EUR amount"]

@@ -11,7 +11,6 @@ import pytest
 
 from fencepost import Client
 from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, Cluster, wait_for
-from tests.support.releases import release_build
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
@@ -86,19 +85,16 @@ EXPECTED = {
 
 
 @contextmanager
-def cluster_of(folder, voters, worker=ROOT):
-    """Run a voter of each given build, and a worker with the tasks of `stop_app`."""
-    oldest = next((build for build in (*voters, worker) if build != ROOT), None)
-    cluster = Cluster(folder, len(voters), init_with=oldest).set_timing(**STABLE_OWNER)
+def stop_cluster(folder):
+    """Run a voter, and a worker with the tasks of `stop_app`."""
+    cluster = Cluster(folder, 1).set_timing(**STABLE_OWNER)
     config = cluster.dir / "worker.toml"
     config.write_text("slots = 64\n" + config.read_text().replace("\nslots", "\n#slots"))
     cluster.set_timing("worker", drain_s=0.1, flush_s=30)
     shutil.copy(ROOT / "tests" / "support" / "stop_app.py", folder)
     try:
-        for name, build in zip(cluster.voters, voters, strict=True):
-            cluster.start(name, program=build)
-        wait_for("the voters", lambda: all(map(cluster.is_ready, cluster.voters)))
-        cluster.start("worker", program=worker, options=["--tasks", "stop_app"])
+        cluster.start_voters()
+        cluster.start("worker", options=["--tasks", "stop_app"])
         yield cluster
     finally:
         cluster.stop()
@@ -152,7 +148,7 @@ def assert_rerun_needs_override_only_after_success(cluster, runs):
 
 
 def test_each_reaction_to_each_stop_request(tmp_path):
-    with cluster_of(tmp_path, [ROOT]) as cluster:
+    with stop_cluster(tmp_path) as cluster:
         runs = run_cases(cluster, list(EXPECTED))
         assert {case: state_of(run) for case, run in runs.items()} == EXPECTED
         assert sorted((tmp_path / "buffered").read_text().split()) == sorted(
@@ -165,7 +161,7 @@ def test_each_reaction_to_each_stop_request(tmp_path):
 
 def test_a_task_that_outlasts_its_timeout_is_unknown_until_its_late_result(tmp_path):
     case = Case("hangs", "released", "timeout")
-    with cluster_of(tmp_path, [ROOT]) as cluster:
+    with stop_cluster(tmp_path) as cluster:
         cluster.apply(SCHEDULE.format(name=case.name, target=case.target))
         run_id = start(cluster, [case])[case]
         wait_for("the unconfirmed stop", lambda: cluster.json("show", run_id)["state"] == "Unknown", within_s=120)
@@ -173,27 +169,3 @@ def test_a_task_that_outlasts_its_timeout_is_unknown_until_its_late_result(tmp_p
         (tmp_path / "released").touch()
         wait_for("the late result", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
         assert len(launches(cluster, case)) == 1
-
-
-@pytest.mark.host
-@pytest.mark.parametrize("new_voters", [0, 2])
-def test_a_new_worker_at_cluster_version_2_causes_no_false_success_or_retry(tmp_path, new_voters):
-    cases = [case for case in EXPECTED if case.kind.startswith("blocking")]
-    with cluster_of(tmp_path, [*[ROOT] * new_voters, release_build("0.2.0")]) as cluster:
-        if new_voters:
-            cluster.kill("node3")
-            wait_for("an upgraded owner", lambda: cluster.owner() in {"node1", "node2"})
-        assert cluster.json("status")["cluster_version"] <= 2
-        states = {case: run["state"] for case, run in run_cases(cluster, cases).items()}
-    assert states == {case: EXPECTED[case].run.replace("Quiesced", "Unknown") for case in cases}
-
-
-@pytest.mark.host
-def test_the_rerun_guard_covers_an_old_workers_cancelled_work(tmp_path):
-    cases = [Case(kind, "finishes", "cancel") for kind in ("blocking", "blocking-isolated")]
-    expected = dict.fromkeys([*cases, Case("command", "returns", "cancel")], POSSIBLY_COMPLETE)
-    expected[Case("async", "raises", "cancel")] = GAVE_UP
-    with cluster_of(tmp_path, [ROOT], worker=release_build("0.2.0")) as cluster:
-        runs = run_cases(cluster, list(expected))
-        assert {case: state_of(run) for case, run in runs.items()} == expected
-        assert_rerun_needs_override_only_after_success(cluster, runs)

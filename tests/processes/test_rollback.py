@@ -7,7 +7,6 @@ import shutil
 import pytest
 
 from tests.support.processes import ROOT, Cluster, events, running_cluster, wait_for
-from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
@@ -116,35 +115,3 @@ def test_one_reverted_voter_of_three_halts_the_majority_that_it_forms(tmp_path):
         cluster.start("node2", "node3")
         wait_for("the halt", lambda: (cluster.json("status") or {}).get("rollback"))
         assert launches(tmp_path, "charge").total() == 1
-
-
-@pytest.mark.host
-def test_a_worker_stops_itself_when_a_voter_of_an_earlier_release_is_reverted(tmp_path):
-    old = release_build("0.3.0")
-    cluster = Cluster(tmp_path, voters=1, init_with=old)
-    data, snapshot = cluster.dir / "data" / "node1", tmp_path / "snapshot"
-
-    def start_voter():
-        cluster.start("node1", program=old)
-        cluster.wait_for_owner()
-
-    try:
-        start_voter()
-        cluster.apply(command_schedule("charge", RECORD_LAUNCH, every="365d"))
-        run_id = trigger(cluster, "charge")
-        cluster.kill("node1")
-        shutil.copytree(data, snapshot)
-        start_voter()
-        cluster.start("worker")
-        wait_for_state(cluster, run_id, "Succeeded")
-
-        cluster.kill("node1", "worker")
-        shutil.rmtree(data)
-        shutil.copytree(snapshot, data)
-        start_voter()
-        cluster.start("worker")
-        assert wait_for("the worker's error", lambda: events(cluster, "worker", STOPPED))[0]["run_id"] == run_id
-        wait_for_state(cluster, run_id, "Pending")
-        assert launches(tmp_path, "charge").total() == 1
-    finally:
-        cluster.stop()

@@ -5,8 +5,7 @@ import sys
 
 import pytest
 
-from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, events, wait_for
-from tests.support.releases import release_build
+from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.host]
 
@@ -89,37 +88,5 @@ def test_forks_and_crashes_leave_the_worker_running_and_replaceable(cluster, com
     cluster.kill("worker")
     start_worker(cluster, command)  # needs the ledger lock, which the forked child inherited
     wait_for("the new worker", lambda: "attempt_resumed" in cluster.log("worker").read_text())
-    assert finish_long_task(cluster, run_id)["evidence"].endswith("returned 'released'")
-    assert cluster.cli("logs", run_id).stdout == "before deaf\nafter\n"
-
-
-def start_rolled_back_worker(cluster, command):
-    config = cluster.dir / "worker.toml"
-    config.write_text('pools = ["default"]\n' + config.read_text())  # required before 0.3.0
-    start_worker(cluster, command, release_build("0.1.0"))
-
-
-def test_previous_voters_accept_the_task_and_a_rolled_back_worker_resumes_it(cluster):
-    cluster.start("node1", program=release_build("0.1.0"))
-    cluster.wait_for_owner()
-    worker = start_worker(cluster, [*WITH_TASKS, "--hand-over"])
-    run_id = start_long_task(cluster)
-    worker.terminate()
-    assert worker.wait(20) == 0
-    start_rolled_back_worker(cluster, STANDALONE)
-    wait_for("the old worker", lambda: events(cluster, "worker", "attempt_resumed"))
-    assert finish_long_task(cluster, run_id)["exit_code"] == 0
-
-
-def test_a_rolled_back_embedded_worker_does_not_report_a_running_task_as_dead(cluster):
-    cluster.start_voters()
-    start_worker(cluster, EMBEDDED)
-    run_id = start_long_task(cluster)
-    cluster.kill("worker")
-    start_rolled_back_worker(cluster, EMBEDDED_WITHOUT_JOBS)
-    wait_for("a worker with a new ledger", lambda: len(cluster.json("status")["workers"]) == 2)
-    assert "attempt_lost" not in cluster.log("worker").read_text()
-    cluster.processes["old"] = cluster.processes.pop("worker")
-    start_worker(cluster, EMBEDDED_WITHOUT_JOBS)
     assert finish_long_task(cluster, run_id)["evidence"].endswith("returned 'released'")
     assert cluster.cli("logs", run_id).stdout == "before deaf\nafter\n"

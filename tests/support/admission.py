@@ -5,9 +5,20 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.runner.admission.routes import admission_routes
 from fencepost.runner.authorization import ADMISSION
 from fencepost.worker.protocol import CannotTell, Poll
+from fencepost.worker.protocol.targets import supported_extensions
 from tests.support.runner import Voter
 
-POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0, slots=0, held=[])
+POLL = Poll(
+    version=1,
+    incarnation="i1",
+    ledger="l1",
+    life=1,
+    number=1,
+    epoch=0,
+    slots=0,
+    held=[],
+    extensions=sorted(supported_extensions()),
+)
 JSON, MSGPACK = "application/json", "application/msgpack"
 
 

@@ -1,6 +1,7 @@
 """A scripted management listener on a real socket."""
 
 import json
+import re
 import socket
 import struct
 import threading
@@ -18,9 +19,12 @@ Responder = Callable[[socket.socket], None]
 
 @dataclass(frozen=True)
 class ReceivedRequest:
+    """`line` lacks the parameter `min_version`, which a voter removes too."""
+
     line: str
     headers: dict[str, str]
     body: bytes
+    has_min_version: bool
 
 
 class ScriptedVoter:
@@ -130,7 +134,9 @@ def _read_request(connection: socket.socket) -> ReceivedRequest:
         while each := file.readline().decode().strip():
             name, _, value = each.partition(": ")
             headers[name.lower()] = value
-        return ReceivedRequest(line, headers, file.read(int(headers.get("content-length", "0"))))
+        body = file.read(int(headers.get("content-length", "0")))
+    plain = re.sub(r"(?<=\?)min_version=\d+&|\?min_version=\d+(?= )", "", line)
+    return ReceivedRequest(plain, headers, body, has_min_version=plain != line)
 
 
 KEY = "01890a5d-ac96-774b-bcce-b302099a8057"

@@ -17,7 +17,7 @@ import tempfile
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from tests.support.processes import Cluster, fresh_key, wait_for
+from tests.support.processes import ROOT, Cluster, fresh_key, wait_for
 from tests.support.releases import release_build
 
 ARCHIVE = Path(__file__).parent / "releases" / "052dd86" / "cluster.tar.xz"
@@ -43,13 +43,25 @@ SCHEDULES = "".join(
 
 
 class OldCluster(Cluster):
-    """A cluster created and operated by an older build; status is polled with the current client, which is cheaper."""
+    """A cluster created and operated by an older build."""
 
     def __init__(self, folder, build, voters=3):
+        self.client_build = ROOT
         super().__init__(folder, voters)
         self.build = build
         shutil.rmtree(self.dir)
         self.run("init", str(self.dir), "--voters", str(voters), "--base-port", str(self.base))
+
+    def start(self, *names, program=ROOT, options=()):
+        if set(names) & set(self.voters):
+            self.client_build = program
+        super().start(*names, program=program, options=options)
+
+    def cli(self, *words, config="operator.toml"):
+        """Use the client of the voters' build, because the current one does not work with old voters."""
+        if self.client_build == ROOT or words[0] == "migrate":
+            return super().cli(*words, config=config)
+        return self.call(*words, config=config, program=self.client_build)
 
     def run(self, *words, config="operator.toml"):
         done = self.call(*words, config=config, program=self.build)

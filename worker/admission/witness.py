@@ -37,7 +37,7 @@ class Witness:
         return self._ledger.witnessed.proof is not None
 
     def on_stale_reply(self, reply: PollReply) -> None:
-        """Log owners that stay behind. Voters before 0.4 cannot confirm that they were rolled back."""
+        """Log owners that stay behind."""
         mono_s = self._clock.mono_s()
         if self._behind_since_s is None:
             self._behind_since_s = mono_s

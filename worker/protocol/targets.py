@@ -179,7 +179,7 @@ class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 IDEMPOTENT_EXTENSION: Final = "run.idempotent"
-"""Listed by a worker that reports `Finish.failure_kind` and `PermitRequest.idempotent`. A run under `false` needs it."""
+"""Listed by every worker since 0.8.0. One that lacks it cannot honor `idempotent = false`, and gets no work."""
 
 _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     form.__struct_config__.tag: tuple(field.name for field in fields(form) if field.default is UNSET)

@@ -82,7 +82,7 @@ class Session:
         queued_runs: the IDs of the runs that this call reran or backfilled, in that order.
         changes: a sentence on each committed change.
         offered: the backfills of dependants that replies have returned. They may be outside the scope.
-        done_schedules: those whose skips this call resolved. Before 0.11.0, a retried request offers no backfill.
+        done_schedules: those whose skips this call resolved.
         partly_done: how to finish each piece of work for which that was the answer.
         cited: the details of the other runs that cautions name, by ID; only for what never changes.
         dependants: the direct dependants of each schedule, for the namespaces that have been listed.

@@ -32,8 +32,7 @@ class Filters(NamedTuple):
 
     def query(self) -> dict[str, Any]:
         times = {name: to_timestamp(name, getattr(self, name)) for name in ("since", "until", "ended_since")}
-        # Older voters reject `outstanding`, so it is sent only if it is set.
-        return self._asdict() | times | {"outstanding": "true" if self.outstanding else None}
+        return self._asdict() | times
 
 
 class BulkOptions(NamedTuple):

@@ -74,7 +74,6 @@ from fencepost.models.jobs import (
     JobOrder,
     RescheduleBody,
     describe_unsuccessful_duplicate,
-    key_in_batch,
 )
 from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import (
@@ -138,10 +137,8 @@ class Operations:
         on_unknown: Literal["hold", "prove", "release"] | None = None,
     ) -> Steps[JobChanged]:
         run_submission_checks()
-        return self._submit_call(task_job(task, options, CallOptions(run_timeout, retry_on, on_unknown), args))
-
-    def _submit_call(self, job: TaskJob, *, is_new: bool = False) -> Steps[JobChanged]:
-        return self._accept_equal_job(self._submit(job.body, job.options.key, is_new=is_new), job.call, job.options)
+        job = task_job(task, options, CallOptions(run_timeout, retry_on, on_unknown), args)
+        return self._accept_equal_job(self._submit(job.body, job.options.key), job.call, job.options)
 
     def submit_many(
         self, jobs: Mapping[str, TaskCall | NewJob], shared: JobOptions, call_options: CallOptions
@@ -150,7 +147,7 @@ class Operations:
         key = new_key() if shared.key is None else checked_key(shared.key)
         prepared = []
         for job_id, job in checked_jobs(jobs):
-            options = replace(shared, id=job_id, key=key_in_batch(key, shared.namespace, job_id))
+            options = replace(shared, id=job_id)
             if job.delay is not None or job.at is not None:
                 options = replace(options, delay=job.delay, at=job.at)
             prepared.append(task_job(job.task, options, call_options, job.args))
@@ -175,24 +172,16 @@ class Operations:
     def _submit_batch(
         self, batch: Sequence[TaskJob], key: str, results: dict[str, JobChanged | Exception], *, is_new: bool
     ) -> Steps[None]:
-        """Add to `results` those of the jobs that the rate limit allows, which is at least one.
-
-        Voters up to 0.4 lack the route, and get one request per job.
-        """
+        """Add to `results` those of the jobs that the rate limit allows, which is at least one."""
         body = batch_body(batch)
         call = Change(SUBMIT_JOBS.path, JobBatchResult, body=body)
-        try:
-            decided = (yield from self.retrier.change(call, key, is_new=is_new)).results
-            results.update((each.job.id, each.job) for each in decided if each.job)  # before a further request can fail
-            submissions = {
-                job.options.id: self._accept_equal_job(outcome_of(result), job.call, job.options)
-                for job, result in zip(batch, decided, strict=True)
-                if result.error is None or result.error.status != HTTPStatus.TOO_MANY_REQUESTS
-            }
-        except (Refused, OutcomeUnknown) as fault:
-            if fault.status != HTTPStatus.NOT_FOUND:
-                raise
-            submissions = {job.options.id: self._submit_call(job, is_new=isinstance(fault, Refused)) for job in batch}
+        decided = (yield from self.retrier.change(call, key, is_new=is_new)).results
+        results.update((each.job.id, each.job) for each in decided if each.job)  # before a further request can fail
+        submissions = {
+            job.options.id: self._accept_equal_job(outcome_of(result), job.call, job.options)
+            for job, result in zip(batch, decided, strict=True)
+            if result.error is None or result.error.status != HTTPStatus.TOO_MANY_REQUESTS
+        }
         for job_id, submission in submissions.items():
             try:
                 results[job_id] = yield from submission
@@ -217,7 +206,7 @@ class Operations:
             is_reused = conflict.code == "key_reused"
             if not (is_reused or (isinstance(conflict, Conflict) and conflict.code == "job_conflict")):
                 raise
-            # Voters advise another key, or up to 0.4 another ID, which would repeat the work if this is the same job.
+            # Voters advise another key, which would repeat the work if this is the same job.
             conflict.args = (
                 (_KEY_REUSED if is_reused else _CONFLICT).format(name=f"{options.namespace}/{options.id}"),
             )
@@ -248,14 +237,14 @@ class Operations:
         webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
         return self._submit(job_body({"webhook": without_none(webhook)}, options), options.key)
 
-    def _submit(self, body: bytes, key: str | None, *, is_new: bool = False) -> Steps[JobChanged]:
+    def _submit(self, body: bytes, key: str | None) -> Steps[JobChanged]:
         call = Change(SUBMIT_JOB.path, JobChanged, body=body)
-        return self._change_checking_bytes(call, key, is_new=is_new)
+        return self._change_checking_bytes(call, key)
 
-    def _change_checking_bytes(self, call: Change[T], key: str | None, *, is_new: bool = False) -> Steps[T]:
+    def _change_checking_bytes(self, call: Change[T], key: str | None) -> Steps[T]:
         """Send a change. Raises TypeError if a connected worker would not decode the bytes in its arguments."""
         try:
-            return (yield from self.retrier.change(call, key, is_new=is_new))
+            return (yield from self.retrier.change(call, key))
         except Refused as fault:
             if fault.code == BASE64_NOT_DECODED:
                 raise TypeError(str(fault)) from None
@@ -315,7 +304,7 @@ class Operations:
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
         converted = with_durations(definitions)
         call = api.apply(msgspec.Raw(to_json(converted)))
-        return self.with_task_notes(call, self._apply_as_client(call, key))
+        return self.with_task_notes(call, self._change_checking_bytes(call.with_query(source="client"), key))
 
     @staticmethod
     def with_task_notes(call: Change[Applied], steps: Steps[Applied]) -> Steps[Applied]:
@@ -324,16 +313,6 @@ class Operations:
         with suppress(msgspec.ValidationError):  # a later release's voters may accept other forms
             log_notes(task_notes(call.body))
         return applied
-
-    def _apply_as_client(self, call: Change[Applied], key: str | None) -> Steps[Applied]:
-        """Record that the definitions were made at run time, unless the voters are too old to."""
-        try:
-            return (yield from self._change_checking_bytes(call.with_query(source="client"), key))
-        except (Refused, OutcomeUnknown) as fault:
-            if fault.status != HTTPStatus.BAD_REQUEST:  # how voters up to 0.4 reject `source`
-                raise
-            key = fault.key if isinstance(fault, OutcomeUnknown) else key
-        return (yield from self._change_checking_bytes(call, key))
 
     def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None
@@ -499,15 +478,12 @@ class Operations:
         call = api.jobs(state=state, after=cursor or None, limit=PAGE_ROWS).with_query(**filters.query())
         if filters.outstanding and not cursor:
             yield from self._log_unfinished(api.unfinished(call, only_jobs=True))
-        page = yield from self.retrier.read(api.in_order(call, order))
+        page = yield from self.retrier.read(call.with_query(order=order))
         return list(page.value), page.next_page
 
     def _log_unfinished(self, call: Read[UnfinishedForm]) -> Steps[None]:
         """Log the number of required runs that a list of outstanding work leaves out, if there are any."""
-        try:
-            found = (yield from self.retrier.read(call)).value
-        except Refused:  # voters before 0.8.0 lack the route, and the list reports any other refusal itself
-            return
+        found = (yield from self.retrier.read(call)).value
         if found.count or found.is_capped:
             logging.getLogger("fencepost.client").warning("besides the outstanding work, %s", found.summary)
 

@@ -133,11 +133,7 @@ class Retrier:
             raise error
         if not tries.is_result_lost:
             raise unsettled(key, error) from error
-        message = str(error)
-        if tries.cause.response is not None and not tries.cause.response.is_uncertain:  # an older voter gives no advice
-            advice = "check its effects, and use a new key only if it is still needed"
-            message = f"the change may have taken effect; {advice}. Last error: {error}"
-        raise OutcomeUnknown(message, key=key, code=error.code, status=error.status)
+        raise OutcomeUnknown(str(error), key=key, code=error.code, status=error.status)
 
     def _run_in_turn(self, tries: Tries[T], within_s: float) -> Steps[T | None]:
         """Wait for the client's earlier calls, then retry this one. Only a read may have a finite `within_s`.

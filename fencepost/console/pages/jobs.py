@@ -22,7 +22,7 @@ FILTERS: Final = ("prefix", "namespace", "task", "host", *TIME_FILTERS, "in", "s
 
 
 async def jobs(ctx: PageContext) -> Mapping[str, object]:
-    """Load the table of tasks and one page of jobs, newest first. Voters before 0.5 can only list them by ID."""
+    """Load the table of tasks and one page of jobs, newest first."""
     filters = {name: value for name in FILTERS if (value := ctx.param(name))}
     call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**selection_filter(filters))
     # Jobs that are due next week would otherwise fill the first page. A search, and the tab Scheduled, include them.
@@ -40,15 +40,13 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
         _load_task_chart(ctx),
     )
     kept = {**filters, "range": ctx.param("range")}
-    is_by_id = newest.code == "bad_request"
     return {
         **table,
         "chart": chart,
-        "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if is_by_id else newest,
+        "fetched": newest,
         "unfinished": unfinished,
-        "order": "by ID" if is_by_id else "newest first",
-        "hides_later": is_overview and not is_by_id,
-        "first_tab": "All" if is_search or is_by_id else "Recent",
+        "hides_later": is_overview,
+        "first_tab": "All" if is_search else "Recent",
         "chosen": filters,
         "may_be_open": filters.get("state") in {None, SCHEDULED, *CANCELLABLE},
         "may_run_again": filters.get("state") in RERUNNABLE,

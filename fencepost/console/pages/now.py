@@ -146,7 +146,7 @@ async def _search_schedules(
 async def _load_failures(ctx: PageContext, since: str) -> PageData:
     """Fetch unsuccessful jobs by task, and unsuccessful runs by cause."""
     tasks = await load_tasks(ctx)
-    excluded = () if tasks.value is None else (ALL_JOBS,)  # a voter before 0.5 has no figures of tasks
+    excluded = () if tasks.value is None else (ALL_JOBS,)  # without the figures of tasks, list the jobs' runs
     searches = await asyncio.gather(
         *(_search_schedules(ctx, state, since, excluded) for state in ("Skipped", "Failed", "Quiesced"))
     )

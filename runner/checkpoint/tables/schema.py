@@ -357,11 +357,6 @@ RUN_CHANGED: Final = "MAX(revision, IFNULL(resolved_revision, 0))"
 """SQL: the revision that last changed the run or its resolution."""
 
 SPEC_NOT_IDEMPOTENT: Final = "json_extract(spec, '$.idempotent') IS 0"
-NOT_IDEMPOTENT: Final = (
-    f"({NOT_DELIVERY} AND (runs.idempotent IS 0"  # noqa: S608 -- constants alone
-    f" OR (SELECT {SPEC_NOT_IDEMPOTENT} FROM schedules WHERE schedules.schedule_id = runs.schedule_id)))"
-)
-"""SQL: the run is under `idempotent = false`, as `write_run.effective_idempotent` decides it."""
 
 NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL)"
 """SQL: no `disable --hold` keeps the run from starting."""

@@ -19,9 +19,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     JOB_NEED,
     NOT_DELIVERY,
     NOT_HELD,
-    NOT_IDEMPOTENT,
     NOT_JOB,
-    SPEC_NOT_IDEMPOTENT,
 )
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.params import default_target, has_required_params
@@ -52,7 +50,6 @@ class Waiting(Struct, frozen=True, gc=False):
         was_queued: the run may have waited for its schedule's previous run until after `ready_ms`.
         failed_on: if the run's last `FAILED_STARTS` attempts did not start, the latest one's worker.
         calendar_ends: the name and last date of each calendar that the schedule excludes and will outlast.
-        not_idempotent: it is under `idempotent = false`.
     """
 
     what: Literal["schedule", "job", "run"]
@@ -66,7 +63,6 @@ class Waiting(Struct, frozen=True, gc=False):
     failed_on: str | None = None
     lacks_params: bool = False
     calendar_ends: tuple[tuple[str, str], ...] = ()
-    not_idempotent: bool = False
 
 
 def _payload(table: str) -> str:
@@ -78,13 +74,11 @@ _SCHEDULES: Final = f"""
     SELECT -1, schedule_id, {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_defined
     WHERE {NOT_JOB} AND schedule_id > :after ORDER BY schedule_id"""
 _JOBS: Final = f"""
-    SELECT job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool'),
-        {SPEC_NOT_IDEMPOTENT}
+    SELECT job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool')
     FROM schedules INDEXED BY jobs_due
     WHERE job_due_ms IS NOT NULL AND (job_due_ms, schedule_id) > (:after_ms, :after) ORDER BY job_due_ms, schedule_id"""
 _SOONEST_OF_NEXT_NEED: Final = f"""
-    SELECT {JOB_NEED}, job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool'),
-        {SPEC_NOT_IDEMPOTENT}
+    SELECT {JOB_NEED}, job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool')
     FROM schedules INDEXED BY jobs_due_by_need WHERE job_due_ms IS NOT NULL AND {JOB_NEED} > ?
     ORDER BY {JOB_NEED}, job_due_ms LIMIT 1"""
 _LATER_OF_NEED: Final = f"""
@@ -115,7 +109,7 @@ _RUNS: Final = f"""
         IIF(state = 'Pending' OR EXISTS (
             SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND n > {FAILED_STARTS}
             AND attempts.ended_ms IS NULL AND claimed_ms > :now_ms - {LOADING_MS}), {_FAILED_ON}, NULL),
-        state, {NOT_HELD}, {NOT_IDEMPOTENT}
+        state, {NOT_HELD}
     FROM runs INDEXED BY runs_by_state WHERE state = '{{state}}' AND run_id > :after ORDER BY run_id"""
 
 _CORRUPT: Final = (msgspec.MsgspecError, TypeError, UnicodeDecodeError)  # the claim's digest check handles it
@@ -184,7 +178,6 @@ def _schedule(row: Sequence[Any]) -> Waiting | None:
         default_target(spec),
         lacks_params=has_required_params(spec),
         calendar_ends=tuple(calendar_ends(spec)),
-        not_idempotent=spec.idempotent is False,
     )
 
 
@@ -194,16 +187,16 @@ def _has_ended(schedule: Schedule) -> bool:
 
 
 def _job(row: Sequence[Any]) -> Waiting:
-    target, namespace, name, pool, not_idempotent = row
-    return Waiting("job", namespace, name, pool, _decode_target(target), not_idempotent=bool(not_idempotent))
+    target, namespace, name, pool = row
+    return Waiting("job", namespace, name, pool, _decode_target(target))
 
 
 def _run(row: Sequence[Any]) -> Waiting | None:
-    target, namespace, name, pool, run_id, ready_ms, was_queued, failed_on, state, is_free, not_idempotent = row
+    target, namespace, name, pool, run_id, ready_ms, was_queued, failed_on, state, is_free = row
     if not is_free or (state != "Pending" and failed_on is None):
         return None
     work = (namespace, name, pool, _decode_target(target))
-    return Waiting("run", *work, run_id, ready_ms, was_queued, failed_on, not_idempotent=bool(not_idempotent))
+    return Waiting("run", *work, run_id, ready_ms, was_queued, failed_on)
 
 
 _SOURCES: Final[tuple[tuple[str, Callable[[Sequence[Any]], Waiting | None]], ...]] = (

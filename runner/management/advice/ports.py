@@ -15,9 +15,7 @@ UNSENT: Final = Operation("", "", "")
 class DiagnoseTarget(Protocol):
     """Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
 
-    def __call__(
-        self, target: Target | None, pool: str, namespace: str, /, *, not_idempotent: bool = False
-    ) -> TargetProblem | None: ...
+    def __call__(self, target: Target | None, pool: str, namespace: str, /) -> TargetProblem | None: ...
 
 
 IsStillRunning: TypeAlias = Callable[[Head, str, Sequence[Attempt]], bool | None]

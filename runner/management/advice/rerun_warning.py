@@ -1,7 +1,6 @@
 """Warns of a rerun that may repeat another run, keeps an earlier definition, starts dependants, or cannot start."""
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -107,8 +106,6 @@ def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarg
     schedule = commit.cache.schedule_of(run)
     pool = schedule.spec.pool
     # `--current` replaces the setting that the run stores.
-    not_idempotent = schedule.spec.idempotent is False or (run.idempotent is False and not op.current)
-    diagnose = partial(diagnose, not_idempotent=not_idempotent)
     if op.current:
         return RerunWarnings(_cannot_start(run, current_target(db, run, schedule), pool, "has the current", diagnose))
     original = queries.verified_target(db, run.schedule_id, run.digest)

@@ -84,10 +84,9 @@ class DependencyChains:
         if has_required_params(spec):
             return None
         call = (default_target(spec), spec.pool, spec.namespace)
-        not_idempotent = spec.idempotent is False
-        key = msgspec.json.encode((*call, not_idempotent))  # targets are not hashable
+        key = msgspec.json.encode(call)  # targets are not hashable
         if key not in self._worker_problems:
-            self._worker_problems[key] = self._diagnose(*call, not_idempotent=not_idempotent)
+            self._worker_problems[key] = self._diagnose(*call)
         return self._worker_problems[key]
 
 

@@ -25,7 +25,7 @@ HOW_TO_GENERATE: Final = (
     " `python -c 'import fencepost; print(fencepost.new_key())'` or any UUIDv7 library; fencepost.Client does so itself."
 )
 _MAY_DIFFER_IN_RETRY: Final = frozenset({"source", "from_code", "strict", "max_deletions"})
-"""Parameters of an apply: clients omit the first three for older voters, and derive the last from the current state."""
+"""Parameters of an apply: stored digests omit the first three, and clients derive the last from the current state."""
 
 
 def operation_of(request: Request) -> Operation:

@@ -16,6 +16,7 @@ from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.management.api import declared, probes, rewind
 from fencepost.runner.management.api.backup import get_backup
+from fencepost.runner.management.api.client_version import checking_min_version
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources import (
     bulk,
@@ -72,7 +73,7 @@ def management_routes(management: Management) -> list[Route]:
         Route("GET", "/v1/backup", partial(get_backup, management)),
         *(Route(each.method, each.path, partial(management.answer, each)) for each in ENDPOINTS),
     ]
-    return [unless_retired(route, management.node) for route in routes]
+    return [unless_retired(checking_min_version(route), management.node) for route in routes]
 
 
 def probe_routes(management: Management) -> list[Route]:

@@ -374,7 +374,7 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
     if reason == "former_name":
         return Advice(
             f"{new} has a former name of {old}, and may be either that schedule or other work",
-            f"if it is that schedule, {_add_renamed_from(old)} (with Fencepost 0.5 or later); otherwise choose another"
+            f"if it is that schedule, {_add_renamed_from(old)}; otherwise choose another"
             f" name, or apply it once together with the definition of {old}",
         )
     if reason == "once_id_taken":

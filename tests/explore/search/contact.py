@@ -10,6 +10,7 @@ from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.failure_detector import overdue_attempt_ops, update_timers
 from fencepost.runner.workers.registry import PermitRequestSeen, WorkerRegistry
 from fencepost.worker.protocol import VERSION, Held, Poll
+from fencepost.worker.protocol.targets import supported_extensions
 from tests.explore.search.state import Incarnation, Listed, State
 from tests.explore.search.world import NOBODY, World, is_handled_by
 from tests.support.rows import by_worker, worker_capacities
@@ -125,7 +126,17 @@ def last_contact(s: State, who: Incarnation) -> str | None:
 def record_poll(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:
     """Record an incarnation's poll in a registry. May raise IncarnationRefused."""
     who = s.incarnations[i]
-    poll = Poll(VERSION, who.incarnation, who.ledger, who.number, number=1, epoch=1, slots=1, held=held)
+    poll = Poll(
+        VERSION,
+        who.incarnation,
+        who.ledger,
+        who.number,
+        number=1,
+        epoch=1,
+        slots=1,
+        held=held,
+        extensions=sorted(supported_extensions()),
+    )
     known.record_poll(who.worker, None, None, poll, served_s=served_s, mono_s=0.0, contact_s=TIMING.contact_s)
 
 

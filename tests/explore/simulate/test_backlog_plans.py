@@ -10,9 +10,7 @@ from fencepost.runner.checkpoint.tables import claimable, set_aside
 from fencepost.runner.workers.registry import WorkerRegistry
 from fencepost.runner.workers.run_order import NamespaceQueue
 from fencepost.worker import worker
-from fencepost.worker.admission import reporter
-from fencepost.worker.admission.poller import Capacity, Poller
-from fencepost.worker.protocol import Reports
+from fencepost.worker.admission.poller import Poller
 from tests.explore.simulate.backlog.plans import BLOCKED_JOBS, draw_backlog
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
@@ -61,19 +59,6 @@ def batch_beside_a_reserved_slot():
     return Plan(0, "backlog", actions=tuple(Action(n, kind, tuple(args)) for n, (kind, *args) in enumerate(steps)))
 
 
-def use_older_owner(monkeypatch):
-    reply = Listing.reply
-    monkeypatch.setattr(WorkerRegistry, "record_reports", lambda *_: None)
-    monkeypatch.setattr(Listing, "reply", lambda *a, **k: structs.replace(reply(*a, **k), reads_slot_updates=False))
-
-
-def use_older_worker(monkeypatch):
-    """Release 0.3.0 sends no slot updates, and restarts only a poll that offered no slot."""
-    monkeypatch.setattr(reporter, "Reports", lambda *fields: Reports(*fields[:5]))
-    monkeypatch.setattr(Poller, "on_update_delivered", lambda *_: None)
-    monkeypatch.setattr(Capacity, "is_outdated_by", lambda old, new: old.update.slots == 0 < new.update.slots)
-
-
 def batch_between_blocked_backlogs(jobs):
     batch = ("tasks", 6, "quick", None)
     steps = [
@@ -104,16 +89,12 @@ def test_a_reserved_slot_does_not_idle_the_others():
     assert not violations_of(batch_beside_a_reserved_slot())
 
 
-@pytest.mark.parametrize("use_older", [use_older_owner, use_older_worker])
-def test_either_side_may_be_older(monkeypatch, use_older):
-    use_older(monkeypatch)
+def test_polls_alone_keep_the_slots_busy(monkeypatch):
+    """A worker falls back on them after a failed poll, until it knows that the owner reads its slot updates."""
+    reply = Listing.reply
+    monkeypatch.setattr(WorkerRegistry, "record_reports", lambda *_: None)
+    monkeypatch.setattr(Listing, "reply", lambda *a, **k: structs.replace(reply(*a, **k), reads_slot_updates=False))
     assert not violations_of(batch_beside_a_reserved_slot())
-
-
-def test_invariant_27_fails_if_both_sides_are_older(monkeypatch):
-    use_older_owner(monkeypatch)
-    use_older_worker(monkeypatch)
-    assert violations_of(batch_beside_a_reserved_slot()).startswith("invariant 27:")
 
 
 def test_a_full_worker_abandons_no_poll(monkeypatch):

@@ -18,7 +18,7 @@ def test_fixed_seeds():
             result = run_plan(draw_reverts(seed))
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts
-    assert counts.keys() >= {"halts", "stopped workers", "reverts of old voters", "reruns"}
+    assert counts.keys() >= {"halts", "stopped workers", "reruns"}
 
 
 @pytest.mark.parametrize("plan", [draw, draw_reverts])

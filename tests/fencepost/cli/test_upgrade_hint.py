@@ -1,4 +1,4 @@
-"""A request that an older voter does not know is refused with a hint to upgrade. The details are those of 0.6.0."""
+"""A request that an older voter does not know is refused with a hint to upgrade."""
 
 import pytest
 
@@ -16,9 +16,7 @@ HINT = "If a voter runs an older release than this client, upgrade all voters fi
         (RESOLVE, 404, "This listener serves no such path.", True),
         (RESOLVE, 400, "Invalid request body: Object contains unknown field `required` - at `$.schedules[7]`.", True),
         ("runs --outstanding", 400, "The query parameter 'outstanding' is unknown; /v1/runs takes before.", True),
-        ("resolve --namespace a --done --because paid", 400, "action is 'resolve'; write one of: cancel, rerun.", True),
         (f"rerun {RUN} --state Pending", 404, "This listener serves no such path.", True),
-        ("rerun --task a --state Pending", 400, "action is 'retry_now'; write one of: cancel, rerun, resolve.", True),
         (RESOLVE, 404, "There is no such run.", False),
         ("runs --outstanding", 400, "limit is '0'; write 1 to 1000.", False),
     ],

@@ -62,10 +62,6 @@ async def test_large_definitions_take_more_pages(tmp_path, monkeypatch):
     assert await check_dry_run(tmp_path, 4) == 1 + 4
 
 
-async def test_a_voter_without_the_list_is_asked_for_each_definition(tmp_path):
-    assert await check_dry_run(tmp_path, 4, route="/v1/unknown-route") == 1 + 4
-
-
 def test_a_page_of_the_longest_names_fits_in_a_request_line():
     name = f"{'n' * 64}/{'s' * 64}"
     call = api.definitions(names=",".join([name] * NAMES_PER_PAGE), after=name)

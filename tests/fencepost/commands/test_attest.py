@@ -267,11 +267,9 @@ def test_empty_unknown_list_warns_after_a_restore(tmp_path, capsys, status, warn
     assert ("restored from a backup" in printed.err) == warns
 
 
-@pytest.mark.parametrize(("role", "advice"), [("operator", "/recovery.toml"), ("recovery", "show RUN` prints")])
-def test_the_advice_after_a_403_fits_the_refused_role(tmp_path, capsys, role, advice):
-    status = responds(StatusForm, {"caller": {"name": "ada", "role": role, "namespaces": ["shop"]}})
-    with ScriptedVoter(responds_json(403, {"detail": "Wrong role.", "certainty": "not_done"}), status) as voter:
+def test_the_advice_after_a_403_names_the_recovery_credential(tmp_path, capsys):
+    with ScriptedVoter(responds_json(403, {"detail": "Wrong role.", "certainty": "not_done"})) as voter:
         assert main([*WHOLE, "--row", "r1:1:12", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     error = capsys.readouterr().err
     assert "Wrong role." in error
-    assert error.endswith(f"{advice}\n")
+    assert error.endswith("/recovery.toml\n")

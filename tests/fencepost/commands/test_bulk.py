@@ -271,12 +271,6 @@ def test_the_exit_code_reports_work_that_a_safeguard_left(tmp_path, capsys, refu
     assert "left run r1: the reason" in capsys.readouterr().err
 
 
-def test_voters_without_bulk_routes_give_advice(tmp_path, capsys):
-    with ScriptedVoter(responds_json(404, {"code": "not_found", "certainty": "not_done"})) as voter:
-        assert main(["cancel", "--task", "charge", "--config", write_operator_config(tmp_path, voter.url)]) == 1
-    assert "older than 0.4.0" in capsys.readouterr().err
-
-
 def test_notifications_are_cancelled_only_by_naming_their_rule(shop):
     rule = {"namespace": "shop", "name": "page", "on": ["failed"], "command": {"argv": ["true"]}}
     assert shop.post("/v1/apply", {"notify": [rule]}).status == 200

@@ -461,8 +461,8 @@ async def test_requests_that_cannot_check_a_mark_reject_it():
         with pytest.raises(InputError, match="copy the whole mark"):
             await site.cli(line)
     assert (await site.voter.ask("GET", "/v1/matches", action="rerun", mark="g1r")).status == 400
-    from_older_cli = await site.voter.ask("GET", "/v1/matches", action="rerun", as_of="g1r1")
-    assert "0.9.0 or later" in decoded(from_older_cli)["detail"]
+    mark_as_moment = await site.voter.ask("GET", "/v1/matches", action="rerun", as_of="g1r1")
+    assert "as_of is 'g1r1'" in decoded(mark_as_moment)["detail"]
     assert (await site.voter.ask("GET", "/v1/matches", action="cancel", mark="g1r1")).status == 400
     assert (await site.send("/v1/redeliver", {"endpoint": "a/b", "since": site.at(0), "mark": "g1r1"})).status == 400
 

@@ -2,12 +2,9 @@
 
 import asyncio
 
-import msgspec
 import pytest
 
-from fencepost.client import api, bulk
 from fencepost.errors import InputError
-from fencepost.models.bulk import MatchesForm
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.tables import queries
@@ -65,15 +62,6 @@ def test_an_older_client_that_posts_every_match_gets_no_quiesced_run(shop):
     assert [(each["run"]["run_id"], each["refusal"]["code"]) for each in page["unselected"]] == [
         (stuck, "not_selected")
     ]
-
-
-def test_the_client_leaves_the_quiesced_runs_that_an_older_voter_lists(shop):
-    stuck, failed = interrupt(shop, "shop/stuck", "unknown"), shop.run(shop.submit("shop/failed"))
-    older_default = get(shop, "/v1/matches", action="rerun", state="Failed,Quiesced")
-    listing = bulk.Listing(api.matches(action="rerun", namespace="shop"))
-    listing.add(msgspec.convert(older_default, MatchesForm))
-    assert [each.run.run_id for each in listing.result().matches] == [failed]
-    assert [each.run_id for each in bulk.start_result("", listing.result()).left] == [stuck]
 
 
 def test_the_console_counts_quiesced_runs_and_asks_before_it_repeats_a_success(shop):

@@ -3,7 +3,7 @@ import pytest
 from fencepost.client.aio import async_client
 from fencepost.failover.selector import VoterSelector
 from tests.support.console import serve_console
-from tests.support.scripted_voter import ScriptedVoter, closed_url, hangs_up, problem, responds_json
+from tests.support.scripted_voter import ScriptedVoter, closed_url, hangs_up, responds_json
 
 
 @pytest.mark.parametrize(
@@ -11,7 +11,6 @@ from tests.support.scripted_voter import ScriptedVoter, closed_url, hangs_up, pr
     [
         (responds_json(200, {"ready": True}), 200),
         (responds_json(503, {"ready": False}), 503),
-        pytest.param(problem(401, "not_done"), 200, id="older voter"),
         (hangs_up, 503),
     ],
 )

@@ -7,12 +7,9 @@ import shlex
 from collections import Counter
 from urllib.parse import urlencode
 
-import msgspec
 import pytest
 
-from fencepost.client.rerun_preview import count_cautions, count_errors, needed_overrides
 from fencepost.console import bulk_preview
-from fencepost.models.bulk import MatchesForm
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources import bulk as routes
@@ -23,7 +20,7 @@ from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.support import incident
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
-from tests.support.management import OPERATOR, TENANT, VIEWER, decoded
+from tests.support.management import OPERATOR, TENANT, VIEWER
 from tests.support.required import schedule, site_with
 
 BUSY = "SMTPDataError: 451 try again later"
@@ -164,16 +161,6 @@ async def test_a_rare_permanent_error_is_not_lost_among_many_messages():
     text = await on_terminal(mail.work, "rerun --namespace demo --may-have-run --permanent --dry-run")
     assert "9 to rerun: TimeoutError: user0@example.org (and 8 other messages)" in text
     assert f"1 to rerun: {BOUNCE}" in text
-
-
-async def test_the_matches_of_an_older_voter_keep_their_cautions_and_choices():
-    body = decoded(await (await outage()).work.voter.ask("GET", "/v1/matches", action="rerun"))
-    for match in body["matches"]:
-        del match["error"], match["reasons"], match["needs"]
-    matches = msgspec.convert(body, MatchesForm).matches
-    assert [each.tally() for each in count_errors(matches)] == ["15 left out", "1 left out"]
-    assert sum(len(each.matches) for each in count_cautions(matches)) == 15
-    assert Counter(map(needed_overrides, matches)) == {("may_have_run",): 15, ("permanent",): 1}
 
 
 @pytest.mark.parametrize(

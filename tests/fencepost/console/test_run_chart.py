@@ -2,7 +2,6 @@
 
 import html
 import re
-from dataclasses import replace
 
 import pytest
 
@@ -13,7 +12,7 @@ from fencepost.runner.checkpoint.tables import history
 from tests.fencepost.console.test_pages_in_browser import signed_in
 from tests.fencepost.console.test_rerun_preview import serve, two_errors
 from tests.support.browser import accessibility_violations, browser, page
-from tests.support.console import MemoryVoters, console
+from tests.support.console import console
 from tests.support.job_history import MINUTE_MS, JobHistory
 
 PAGES = ["?", "jobs?namespace=demo&task=payout&"]
@@ -150,19 +149,6 @@ async def test_an_outage_keeps_the_last_counts_and_adds_no_periods():
         after = await site.get("?range=1h")
     assert bars(after) == bars(before) != []
     assert "These counts may be outdated" in after
-
-
-async def test_counts_of_an_older_voter_are_drawn_with_a_note_on_retries(monkeypatch):
-    send = MemoryVoters.send
-
-    def send_to_older_voter(voters, request):
-        return send(voters, replace(request, target=request.target.replace("by_failure", "unknown_parameter")))
-
-    monkeypatch.setattr(MemoryVoters, "send", send_to_older_voter)
-    text = await load(outage(), "?range=1h")
-    assert bars(text)[-1][0] == "41 waiting or running"
-    assert "Retries and resolutions are not marked" in text
-    assert "by_failure" not in text
 
 
 @pytest.mark.parametrize("retried", [{}, {"Succeeded": 1, "Pending": 2, "Active": 3}])

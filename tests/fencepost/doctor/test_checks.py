@@ -89,7 +89,7 @@ def render_report(*facts: Facts) -> str:
 
 
 ALL = {f"node{n}": runs(f"node{n}") for n in (1, 2, 3)}
-NOT_FOUND = Probe(outcome="answered", status=404, ahead_s=(-0.4, 0.6))
+ACCEPTS = Probe(outcome="answered", status=200, ahead_s=(-0.4, 0.6))
 
 
 def test_report_before_the_first_start() -> None:
@@ -142,7 +142,7 @@ note   worker.toml: no voter is running: connection refused at http://10.0.0.1:7
 
 
 def test_report_for_a_healthy_cluster() -> None:
-    facts = node(ALL), client(Probe(outcome="answered", status=200)), worker(NOT_FOUND, NOT_FOUND)
+    facts = node(ALL), client(Probe(outcome="answered", status=200)), worker(ACCEPTS, ACCEPTS)
     expected = """\
 good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
 good   node1.toml: node1 is running.
@@ -208,7 +208,7 @@ wrong  worker.toml: slots = 8 needs 116 open files.
 
 def test_an_invited_credential_need_not_be_in_the_node_file() -> None:
     invited = replace(WORKER, token=b"s3cret-by-invitation")
-    assert "is not in node1.toml" not in render_report(node(ALL), worker(NOT_FOUND, NOT_FOUND, config=invited))
+    assert "is not in node1.toml" not in render_report(node(ALL), worker(ACCEPTS, ACCEPTS, config=invited))
     refused = Probe(outcome="answered", status=401)
     assert "wrong  worker.toml: the credential of w1 is not in node1.toml" in render_report(
         node(ALL), worker(refused, refused, config=invited)
@@ -262,7 +262,7 @@ def test_expiring_certificates_and_hosts_without_tls_are_reported() -> None:
 
 def test_a_worker_with_another_workers_certificate_is_reported() -> None:
     turned_away = Probe(outcome="answered", status=403)
-    output = render_report(worker(turned_away, NOT_FOUND, certificates={"w2": 300}))
+    output = render_report(worker(turned_away, ACCEPTS, certificates={"w2": 300}))
     assert (
         "wrong  worker.toml: its certificate belongs to w2: install the one for w1 (see `fencepost docs operate/tls`).\n"
         in output
@@ -272,8 +272,14 @@ def test_a_worker_with_another_workers_certificate_is_reported() -> None:
         in output
     )
     assert "good   worker.toml: the certificate of w1 is valid for 300 days.\n" in render_report(
-        worker(NOT_FOUND, NOT_FOUND, certificates={"w1": 300})
+        worker(ACCEPTS, ACCEPTS, certificates={"w1": 300})
     )
+
+
+@pytest.mark.parametrize(("program", "is_refused"), [("0.1.0", True), ("0.10.0", True), ("0.11.0", False)])
+def test_a_voter_before_0_11_is_a_problem(program, is_refused):
+    report = render_report(node({name: runs(name, program=program) for name in ALL}))
+    assert ("does not work with: stop every process" in report) == is_refused
 
 
 def test_mixed_tzdata_is_reported():

@@ -24,6 +24,7 @@ from fencepost.runner import refusals
 from fencepost.runner.authorization import LISTENERS, MANAGEMENT, ROLES
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.worker.protocol import VERSION
+from fencepost.worker.protocol.targets import supported_extensions
 from tests.support.configuration import CLUSTER, secret_generator
 from tests.support.management import cluster
 from tests.support.processes import free_base_port, fresh_key
@@ -111,6 +112,8 @@ class Server:
     async def say(self, path: str, worker: str, number: int, **words: Any) -> Any:
         life = {"version": VERSION, "incarnation": f"i-{worker}", "ledger": f"l-{worker}", "life": 1}
         words |= life | {"number": number}
+        if path == "/v1/poll":
+            words["extensions"] = sorted(supported_extensions())
         status, text = await self.ask("admission", "POST", path, self.tokens[worker], words)
         assert status == 200, text
         return msgspec.json.decode(text)

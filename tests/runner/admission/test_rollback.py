@@ -134,16 +134,6 @@ def test_an_altered_mark_is_not_authentic(change):
     simulate(scenario)
 
 
-def test_a_worker_of_an_earlier_release_is_a_witness_of_the_epoch():
-    async def scenario():
-        async with running(one := signing_voter()):
-            worker = FakeWorker(one, epoch=2)
-            await one.admission.poll(worker.principal, replace(worker.message(), generation=1))
-            assert halted_by(one) == ("w1", "epoch")
-
-    simulate(scenario)
-
-
 @pytest.mark.parametrize("sees_successor", [False, True])
 def test_a_deposed_owner_raises_no_alarm(sees_successor):
     async def scenario():

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import VERSION, Poll
+from fencepost.worker.protocol.targets import supported_extensions
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
@@ -61,6 +62,7 @@ def test_show_names_a_worker_whose_own_file_omits_the_pool():
                 epoch=0,
                 slots=1,
                 held=[],
+                extensions=sorted(supported_extensions()),
                 wait_s=0,
                 pools=["default"],
             )

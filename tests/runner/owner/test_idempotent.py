@@ -1,4 +1,4 @@
-"""The owner gives a run under `false` only to workers that honour it, and lets a restarted worker report first."""
+"""The owner lets a restarted worker report first."""
 
 import asyncio
 
@@ -6,17 +6,13 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.resources import runs
-from fencepost.runner.schedule_spec import At, OnEvents, Retry
-from fencepost.worker.protocol import IDEMPOTENT_EXTENSION, CannotTell, Quiet, TaskTarget
-from fencepost.worker.protocol.targets import supported_extensions
+from fencepost.runner.schedule_spec import OnEvents, Retry
+from fencepost.worker.protocol import CannotTell, Quiet, TaskTarget
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
-from tests.support.management import OPERATOR
 from tests.support.rows import spec
-from tests.support.runner import FakeWorker, cancel, operation, running, tick, trigger_run, voter
+from tests.support.runner import FakeWorker, cancel, running, tick, trigger_run, voter
 
 TASKS = [TaskForm("pay", ())]
 
@@ -26,44 +22,10 @@ def payout(idempotent, every_s=3_600, **changes):
     return tick(every_s=every_s, idempotent=idempotent, **settings, **changes)
 
 
-def old_worker(one):
-    return FakeWorker(one, tasks=TASKS, extensions=supported_extensions() - {IDEMPOTENT_EXTENSION})
-
-
 async def poll_without_claims(worker, seconds=5):
     for _ in range(seconds):
         assert not (await worker.poll()).claims
         await asyncio.sleep(1)  # simulated time
-
-
-@pytest.mark.parametrize("origin", ["schedule", "trigger", "edit", "job", "delayed job"])
-def test_a_run_under_false_waits_for_a_worker_that_honours_it(origin):
-    async def scenario():
-        one = voter()
-        async with running(one):
-            old = old_worker(one)
-            if origin == "edit":
-                await one.apply(payout(UNSET), key="first")
-                await trigger_run(one)
-            await one.apply(payout(False, every_s=1 if origin == "schedule" else 3_600))
-            await old.poll()
-            if origin == "trigger":
-                await trigger_run(one)
-            if "job" in origin:
-                job = replace(payout(False), name="job:j", trigger=At((0,)), schedule_id=tick("j").schedule_id)
-                await one.runner.submit(SubmitJob(operation("j"), job, 0 if origin == "job" else 1_000, bounded=False))
-            await poll_without_claims(old, 35)
-            db, fleet = one.log.db, one.runner.fleet()
-            (run_id,) = db.execute("SELECT MIN(run_id) FROM runs WHERE state = 'Pending'").fetchone()
-            shown = runs.show_run(db, OPERATOR, run_id, diagnose=fleet.diagnose)
-            assert "supports run.idempotent: upgrade Fencepost on worker w1" in shown.waits_for
-            (group,) = one.runner.owned.stranded.groups(db, fleet, 0).values()
-            assert group.counts["run"] == 1
-
-            claim = await FakeWorker(one, "w2", "i2", "l2", tasks=TASKS).claim()
-            assert (claim.binding.run_id, claim.idempotent) == (run_id, False)
-
-    simulate(scenario)
 
 
 def test_a_restarted_worker_has_time_to_report_on_cancelled_work():
@@ -82,20 +44,6 @@ def test_a_restarted_worker_has_time_to_report_on_cancelled_work():
                 CannotTell(run_id=run_id, attempt=1, incarnation="i1", ledger="l1", process_exited=True)
             )
             assert one.states() == ["Quiesced"]
-
-    simulate(scenario)
-
-
-def test_an_old_worker_gets_a_run_once_the_edit_to_false_is_undone():
-    async def scenario():
-        one = voter()
-        async with running(one):
-            await one.apply(payout(True, overlap="allow"))
-            run_id = await trigger_run(one)
-            await one.apply(payout(False, overlap="allow"), key="edit")
-            await poll_without_claims(old := old_worker(one))
-            await one.apply(payout(True, overlap="allow"), key="undo")
-            assert (await old.claim()).binding.run_id == run_id
 
     simulate(scenario)
 

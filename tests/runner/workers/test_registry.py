@@ -18,13 +18,20 @@ from fencepost.runner.workers.registry import (
     WorkerRegistry,
 )
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
+from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.pairs import in_state
 
 
 def poll(number: int = 1, incarnation: str = "i1", **changes: Any) -> Poll:
     values: dict[str, Any] = {"version": 1, "ledger": "l1", "life": 1, "epoch": 3, "slots": 2, "held": []}
-    return Poll(**(values | {"incarnation": incarnation, "number": number} | changes))
+    return Poll(
+        **(
+            values
+            | {"incarnation": incarnation, "number": number, "extensions": sorted(supported_extensions())}
+            | changes
+        )
+    )
 
 
 def hear(contacts: WorkerRegistry, message: Poll, worker: str = "w1", served_s: float = 1.0) -> Contact:

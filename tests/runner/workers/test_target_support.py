@@ -16,6 +16,7 @@ from tests.support.runner import FakeWorker, running, tick, trigger_run, voter
 
 SHOP = EndpointSpec("demo", "shop", Endpoint("https://shop.example", 5_000), 1)
 TASKS = [TaskForm("close", ())]
+NO_TARGET_FIELDS = frozenset({targets.IDEMPOTENT_EXTENSION})
 
 
 def test_waiting_deliveries_do_not_hide_those_that_an_old_worker_supports():
@@ -27,7 +28,7 @@ def test_waiting_deliveries_do_not_hide_those_that_an_old_worker_supports():
             for n, name in enumerate(("put", "put", "put", "post")):
                 await trigger_run(one, f"t{n}", name)
                 await asyncio.sleep(1)  # simulated time
-            assert (await FakeWorker(one, extensions=frozenset()).claim()).schedule == "post"
+            assert (await FakeWorker(one, extensions=NO_TARGET_FIELDS).claim()).schedule == "post"
 
     simulate(scenario)
 
@@ -54,7 +55,7 @@ def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, f
     async def scenario():
         one = voter()
         async with running(one):
-            old = FakeWorker(one, slots=9, tasks=TASKS, extensions=frozenset())
+            old = FakeWorker(one, slots=9, tasks=TASKS, extensions=NO_TARGET_FIELDS)
             await old.poll()
             await one.apply(tick(every_s=every_s, target=target), endpoints=(SHOP,))
             if every_s > 1:

@@ -8,8 +8,7 @@ import pytest
 
 from fencepost.worker.engine.base import WorkRef
 from tests.support.pods import KEY, MARKS, PodNamespace, pod_cluster, script, submit, until
-from tests.support.processes import ROOT, STABLE_OWNER, events, running_cluster, wait_for
-from tests.support.releases import release_build
+from tests.support.processes import STABLE_OWNER, events, running_cluster, wait_for
 
 pytestmark = MARKS
 
@@ -46,11 +45,11 @@ class Jobs:
 
 
 @contextmanager
-def running_jobs(folder, program=ROOT):
+def running_jobs(folder):
     kube = PodNamespace(folder)
     cluster = pod_cluster(kube, 1, 4, workers=2).set_timing(**STABLE_OWNER, contact_s=6, poll_s=1)
     with kube.kubelet, running_cluster(folder, workers=0, made=cluster):
-        cluster.start("worker", program=program, options=["--hand-over"])
+        cluster.start("worker", options=["--hand-over"])
         yield Jobs(kube, cluster)
 
 
@@ -79,9 +78,8 @@ def test_results_timeouts_and_cancellations_outlast_a_worker_and_its_disk(tmp_pa
         assert jobs.started_runs() == sorted([finishes, cancelled, times_out])
 
 
-@pytest.mark.parametrize("release", ["current", "0.3.0"])
-def test_a_stalled_worker_comes_back_after_the_adoption(tmp_path, release):
-    with running_jobs(tmp_path, ROOT if release == "current" else release_build(release)) as jobs:
+def test_a_stalled_worker_comes_back_after_the_adoption(tmp_path):
+    with running_jobs(tmp_path) as jobs:
         cluster = jobs.cluster
         finishes, cancelled = jobs.start("a"), jobs.start("b")
         cluster.processes["worker"].send_signal(signal.SIGSTOP)

@@ -9,7 +9,6 @@ from tests.support.helm import program
 from tests.support.lost_cluster import lose_and_restore, take_backup, wait_for_status
 from tests.support.pods import MARKS, PodNamespace, one_run, pod_cluster
 from tests.support.processes import HANG_S, STABLE_OWNER, events, running_cluster, wait_for
-from tests.support.releases import release_build
 
 pytestmark = [*MARKS, pytest.mark.timeout(400)]
 
@@ -65,23 +64,3 @@ def test_only_this_clusters_untracked_pods_are_reported_and_released(tmp_path):
         assert pod_names(kube) == {known, running, foreign}
         assert logged_results(cluster) == {("demo/failed", 3)}
         assert len(node.starts) == 4
-
-
-def test_the_pod_of_an_older_worker_is_released_once_it_is_marked(tmp_path):
-    kube, old = PodNamespace(tmp_path), release_build("0.7.0")
-    cluster = pod_cluster(kube, 1, 4, init_with=old, workers=2).set_timing(**STABLE_OWNER)
-    with kube.kubelet, running_cluster(tmp_path, workers=0, made=cluster):
-        cluster.start("worker", program=old)
-        take_backup(cluster)
-        name = launch(kube, cluster, "report", exit_code=7)
-        lose_and_restore(cluster)
-        cluster.start("worker2", program=old)
-        (tmp_path / "go").touch()
-        status = wait_for_status(cluster, "demo/report exited with code 7")
-        kube.request("DELETE", name)
-        wait_for("the next report", lambda: cluster.json("status")["untracked_pods"][0]["is_deleted"])
-        assert pod_names(kube) == {name}
-
-        follow_advice(kube, status, "annotate")
-        wait_for("the release", lambda: not kube.pods())
-        assert logged_results(cluster) == {("demo/report", 7)}

@@ -28,7 +28,7 @@ from fencepost.models.bulk import (
     without_unselected,
 )
 from fencepost.models.jobs import SCHEDULED
-from fencepost.models.marks import Mark, is_mark
+from fencepost.models.marks import Mark
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
 from fencepost.models.resolutions import DONE, UNDO
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
@@ -107,8 +107,6 @@ def _check_as_of_and_mark(query: MatchesQuery) -> None:
         raise bad_request(f"mark applies only to a rerun; leave it out to {query.action}.")
     if query.as_of is None or _AS_OF.fullmatch(query.as_of):
         return
-    if is_mark(query.as_of):  # from an older CLI, which would send its batches without the mark
-        raise bad_request(f"as_of is the mark {query.as_of}; use a CLI of 0.9.0 or later, which sends it as mark.")
     raise bad_request(f"as_of is {query.as_of[:100]!r}; use the value from the first page or try.")
 
 
@@ -210,8 +208,7 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     if query.action in {"resolve", "retry_now"}:
         return [replace(selection, ended_by=revision)]
     if query.action == "rerun":
-        # Before 0.6.0, the first scan listed reruns newest first. It stays empty, so that no owner reads another
-        # release's cursor in the wrong direction.
+        # A cursor has the number of its scan, and must stay valid on an owner of 0.11.0, whose first scan is empty.
         return [replace(selection, states=()), replace(selection, ended_by=revision)]
     states, selection = selection.states or (), replace(selection, created_by=(revision, at_ms))
     has_jobs = SCHEDULED in states and (query.schedule is None or f"/{job_name('')}" in query.schedule)

@@ -73,7 +73,7 @@ class _Job:
     """A valid job of a batch.
 
     Attributes:
-        operation: as if it had been sent alone, so that an older owner recognizes a repeat.
+        operation: as if it had been sent alone, which is how earlier releases stored its result.
         outcome: None until it is decided.
         is_id_in_use: according to a read that nothing has confirmed.
     """

@@ -149,7 +149,7 @@ def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, 
         ignored = [warning for setting, warning in _IGNORED.items() if setting in result]
         unsuccessful = describe_unsuccessful_duplicate(body.id, result.get("state", ""))
         return ignored if unsuccessful is None else [*ignored, unsuccessful]
-    problem = fleet.diagnose(spec.target, spec.pool, spec.namespace, not_idempotent=spec.idempotent is False)
+    problem = fleet.diagnose(spec.target, spec.pool, spec.namespace)
     waits = f"{problem.message}; the job waits for a compatible worker" if problem and problem.waits else None
     missed = None if body.call is None else fleet.describe_missed_defaults(body.call, body)
     return [each for each in (waits, missed, retry_on_warning(spec)) if each]
@@ -189,7 +189,7 @@ def find_job(
     form = job_form(db, queries.head(db).cluster_id, job, principal, is_running, version=commit.version)
     target = queries.verified_target(db, job.spec.schedule_id, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
-        problem = diagnose(target, form.pool, namespace, not_idempotent=job.spec.idempotent is False)
+        problem = diagnose(target, form.pool, namespace)
         form = replace(form, cannot_start=problem.message) if problem and problem.waits else form
     is_shown = isinstance(target, TaskTarget) and may_read_arguments(principal, job.spec)
     return replace(form, call=target) if is_shown else form

@@ -366,8 +366,7 @@ def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarg
     holder, first = (None, None) if run.concurrent or schedule is None else _blocker_and_queue_head(db, schedule, run)
     problem = diagnose(None, run.pool, run.namespace)
     if problem is None and (target := queries.verified_target(db, run.schedule_id, run.digest)) is not None:
-        not_idempotent = schedule is not None and effective_idempotent(run, schedule.spec) is False
-        problem = diagnose(target, run.pool, run.namespace, not_idempotent=not_idempotent)
+        problem = diagnose(target, run.pool, run.namespace)
     return waiting_reason(
         run,
         slot_run_id=holder,

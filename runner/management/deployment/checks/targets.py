@@ -42,7 +42,7 @@ def check_targets(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[F
     mismatches = []
     for spec in specs:
         target = default_target(spec)
-        problem = context.state.diagnose(target, spec.pool, spec.namespace, not_idempotent=spec.idempotent is False)
+        problem = context.state.diagnose(target, spec.pool, spec.namespace)
         if problem is None or (problem.cause == "arguments" and has_required_params(spec)):
             continue
         if problem.refused and _must_fit_workers(context, spec):

@@ -4,7 +4,7 @@ from random import Random
 
 from tests.explore.simulate.plan import Action, Plan
 
-VOTERS = ("signing", "signing", "new key", "old release")
+VOTERS = ("signing", "signing", "new key", "new key")
 """After a revert, the voters can verify their earlier marks, cannot, or know nothing of witnesses."""
 CHECK_AFTER_S = 45
 

@@ -5,10 +5,7 @@ from dataclasses import replace
 from datetime import datetime
 from itertools import count
 
-from msgspec import UNSET, structs
-
 from fencepost.runner.admission.service import Admission
-from fencepost.worker.protocol import MAX_POLL_S, Answers, PollReply
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.loop import INCARNATION
 from tests.explore.simulate.operations.cluster import Cluster
@@ -21,7 +18,7 @@ SETTLE_S = 30
 
 
 class Listener:
-    """Applies the workers' pool restrictions. For an old release, it also drops the fields that it lacked."""
+    """Applies the workers' pool restrictions."""
 
     def __init__(self, cluster, admission):
         self._cluster, self._admission = cluster, admission
@@ -30,15 +27,7 @@ class Listener:
         async def handle(principal, message):
             if principal.name in self._cluster.restricted:
                 principal = replace(principal, pools=frozenset({"default"}))
-            is_old = self._cluster.voters == "old release"
-            if is_old and method == "poll":
-                message = structs.replace(message, witnessed=None, wait_s=min(message.wait_s, MAX_POLL_S))
-            reply = await getattr(self._admission, method)(principal, message)
-            if is_old and isinstance(reply, PollReply):
-                return structs.replace(reply, mark=None, makes_offers=False)
-            if is_old and isinstance(reply, Answers):
-                return Answers([structs.replace(each, mark=UNSET) for each in reply.items])
-            return reply
+            return await getattr(self._admission, method)(principal, message)
 
         return handle
 
@@ -139,9 +128,6 @@ class RevertScenario(Deployment):
 
     async def do_check(self):
         status = await self._check_alarms()
-        if self.cluster.voters == "old release":
-            self.oracle.counts["reverts of old voters"] += bool(self.oracle.witnesses)
-            return
         self.oracle.check_detection(
             status["rollback"] is not None,
             {each["worker"] for each in status["rollback_reports"]},

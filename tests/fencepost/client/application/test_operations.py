@@ -113,13 +113,6 @@ def test_a_batch_that_reached_no_voter_is_not_done():
         submit_many(Script(DOWN), 201)
 
 
-def test_a_batch_is_sent_job_by_job_to_voters_that_lack_the_route():
-    script = Script(error(404), ok(created=True), error(409, code="too_many_jobs"))
-    results = submit_many(script, 2)
-    assert (results["j0"].created, type(results["j1"]).__name__) == (True, "QuotaExceeded")
-    assert len({each.headers["Idempotency-Key"] for each in script.sent}) == 3
-
-
 def test_changes_wait_together_after_a_429_but_reads_do_not():
     script = Script(ok())
     refused = script.operations.submit("charge", JobOptions(namespace="shop", id="first"))
@@ -306,7 +299,7 @@ def test_a_binary_webhook_body_is_rejected():
 
 @pytest.mark.parametrize(("status", "code"), [(409, "key_before_restore"), (422, "key_too_old")])
 def test_an_expired_key_is_not_retried_or_recommended(status, code):
-    expired = error(status, code=code, again=False)
+    expired = error(status, "unknown", code=code, again=False, detail="check its effects")
     for script, key, addresses in ((Script(LOST, expired), None, "ab"), (Script(expired), new_key(), "a")):
         with pytest.raises(OutcomeUnknown, match="check its effects") as caught:
             script.run(script.operations.trigger("shop/export", key=key))

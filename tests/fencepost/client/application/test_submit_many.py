@@ -1,11 +1,10 @@
 """`submit_many` against the real API and state machine, across upgrades, deployments and rate limits."""
 
-import re
 from urllib.parse import parse_qsl
 
 import pytest
 
-from fencepost import NewJob, OutcomeUnknown, Refused
+from fencepost import NewJob, Refused
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.submissions import CallOptions, JobOptions
@@ -23,18 +22,11 @@ NOT_DONE = b'{"certainty": "not_done"}'
 
 
 class Harness:
-    """Connects the client's `submit_many` to a voter in memory, on one fake clock.
-
-    Attributes:
-        has_batch_route: False imitates an older voter, to which the client must send each job on its own.
-        drops_requests: requests to the voter's routes get no response.
-    """
+    """Connects the client's `submit_many` to a voter in memory, on one fake clock."""
 
     def __init__(self, principal=OPERATOR):
         self.voter, _, self.live = live_cluster()
         self.principal = principal
-        self.has_batch_route = True
-        self.drops_requests = False
         self.now_s = 0.0
         self.voter.clock.mono_s = lambda: self.now_s
 
@@ -59,10 +51,6 @@ class Harness:
             self.now_s += step
             return None
         path, _, query = step.target.partition("?")
-        if path.endswith("/batch") and not self.has_batch_route:
-            return Response(404, {}, NOT_DONE)
-        if self.drops_requests:
-            return None
         if len(step.body or b"") > MAX_BODY_BYTES:  # the HTTP listener, which is absent here, would refuse it
             return Response(413, {}, NOT_DONE)
         sent = {"key": step.headers.get("Idempotency-Key"), "raw": step.body, "principal": self.principal}
@@ -81,38 +69,18 @@ class Harness:
 
 @pytest.mark.parametrize("is_pruned", [False, True], ids=["kept", "pruned"])
 @pytest.mark.parametrize("new_retry", [None, {"attempts": 3}], ids=["same-settings", "new-settings"])
-@pytest.mark.parametrize("repeat_route", ["single", "batch"])
-@pytest.mark.parametrize("first_route", ["single", "batch"])
-async def test_a_repeat_creates_nothing_whichever_route_and_settings_it_uses(
-    first_route, repeat_route, new_retry, is_pruned
-):
-    """Before a call is repeated, an upgrade can change its route, and a deployment its task's settings."""
+async def test_a_repeat_creates_nothing_whichever_settings_it_uses(new_retry, is_pruned):
+    """Before a call is repeated, a deployment can change its task's settings."""
     harness = Harness()
-    harness.has_batch_route = first_route == "batch"
     first = await harness.submit_many()
     assert first[JOB_ID].created
     if is_pruned:
         await harness.cancel_and_prune_job()
 
-    harness.has_batch_route = repeat_route == "batch"
     repeat = (await harness.submit_many(retry=new_retry))[JOB_ID]
 
     assert await harness.count_jobs() == (0 if is_pruned else 1)
-    if is_pruned and new_retry and repeat_route == "single":
-        # The voter refuses the key with another body, and no job is left for the client to compare.
-        assert "check the job's effects" in str(repeat)
-    else:
-        assert repeat.again or not repeat.created  # the first call's stored result, or the existing job
-
-
-async def test_an_interruption_names_only_the_key_of_the_whole_call():
-    """Jobs that are sent on their own have derived keys, which would not repeat the call."""
-    harness = Harness()
-    harness.has_batch_route = False
-    harness.drops_requests = True
-    with pytest.raises(OutcomeUnknown) as raised:
-        await harness.submit_many()
-    assert re.findall("key='(.*?)'", str(raised.value)) == [BATCH_KEY]
+    assert repeat.again or not repeat.created  # the first call's stored result, or the existing job
 
 
 async def test_a_low_rate_limit_slows_a_batch_beyond_the_timeout_without_failing_it(monkeypatch):
