@@ -416,7 +416,8 @@ def around_task(hook: H) -> H:
 
     `hook(run)` returns a context manager, which is entered in the task's own thread or asyncio task. An `async def`
     task prefers `async with`; other tasks skip a hook that is only asynchronous. If entering fails, the attempt fails
-    and the task is not called. A hook sees the task's exception but cannot change its result.
+    and the task is not called. A hook sees the task's exception but cannot suppress it. If it raises after the task has
+    succeeded, the attempt is interrupted, so a hook that only observes or cleans up should catch its own errors.
 
     Raises:
         TypeError: the hook is a bare generator or coroutine function.

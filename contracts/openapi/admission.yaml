@@ -1298,7 +1298,7 @@ components:
           type: string
           maxLength: 64
     Interruption:
-      description: A timeout or shutdown stopped the work, which may or may not have finished.
+      description: Something cut the work short, such as a timeout or shutdown, so it may or may not have finished.
       type: object
       required:
       - result
@@ -2155,7 +2155,8 @@ components:
           description: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
           $ref: '#/components/schemas/Interruption'
         stop_cause:
-          description: as in `Finish`.
+          description: as in `Finish`, or `hook` if a task's hook raised after its success, or `background` if its
+            background processes were killed. From cluster version 12, `background` prevents a retry.
           type: string
           maxLength: 64
         in_flight:

@@ -5303,7 +5303,7 @@ components:
           type: boolean
         failure_kind:
           description: present if its work asked for a retry (`retry_requested`), or was stopped at a point that
-            it did not choose (`cut_off`).
+            it did not choose (`cut_off`), or was interrupted because its background processes were killed (`background`).
           type: string
         worker_pod:
           description: present for a command or task whose worker runs in Kubernetes.
@@ -7017,7 +7017,7 @@ components:
           - boolean
           - 'null'
         stop_cause:
-          description: 'what cut the work short: `timeout`, `shutdown` or `kill`.'
+          description: 'what cut the work short: `timeout`, `shutdown`, `kill`, `hook` or `background`.'
           type:
           - string
           - 'null'
@@ -11918,8 +11918,8 @@ components:
           - string
           - 'null'
         stop_cause:
-          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is
-            not known.'
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
+            null if that is not known.'
           type:
           - string
           - 'null'
@@ -12298,8 +12298,8 @@ components:
           - string
           - 'null'
         stop_cause:
-          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is
-            not known.'
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
+            null if that is not known.'
           type:
           - string
           - 'null'

@@ -277,7 +277,7 @@ def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
     "info",
     subject="schedule",
     cause="In a required schedule's latest finished run, the command exited with 0 and left background processes, which"
-    " were killed. The run is Succeeded, but their work may not be done.",
+    " were killed. Its worker, of a release before 0.12.0, reported a success, but their work may not be done.",
     next_step=f"{_WAIT_FOR_PROCESSES} Check the effects of that run.",
     notify_after_s=None,
 )

@@ -4,12 +4,13 @@
 """
 
 import asyncio
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django import db
 from django.core.cache import caches
 
+from fencepost.worker.engine.task_log import logging_cleanup_errors
 from fencepost.worker.task import Run
 
 
@@ -17,11 +18,12 @@ class TaskConnections:
     """An `around_task` hook that closes Django's database connections and cache clients after each task.
 
     Django's connections belong to a thread, and a task's thread is never reused. So they are closed, or returned to
-    the pool, regardless of `CONN_MAX_AGE`.
+    the pool, regardless of `CONN_MAX_AGE`. That commits nothing, so its errors are only logged.
     """
 
-    def __init__(self, _run: Run) -> None:
-        """Prepare, without entering it, the context that gives an async task its ORM thread. The run is unused."""
+    def __init__(self, run: Run) -> None:
+        """Prepare, without entering it, the context that gives an async task its ORM thread."""
+        self._run = run
         self._orm_thread: AbstractAsyncContextManager[object] = ThreadSensitiveContext()
         self._is_inline = False
 
@@ -43,6 +45,10 @@ class TaskConnections:
 
     async def __aexit__(self, *_: object) -> None:
         """Close the task's database connections and cache clients, even if cancelled, and release its ORM thread."""
+        with logging_cleanup_errors(self._run), suppress(asyncio.CancelledError):  # the task itself has finished
+            await self._close_from_loop()
+
+    async def _close_from_loop(self) -> None:
         closing = asyncio.create_task(sync_to_async(self._close)())  # noqa: TID251 - awaited below
         try:
             await asyncio.shield(closing)
@@ -55,8 +61,8 @@ class TaskConnections:
                 each.close()
 
     def _close(self) -> None:
-        try:
-            if not self._is_inline:
+        if not self._is_inline:
+            with logging_cleanup_errors(self._run):
                 db.connections.close_all()
-        finally:
+        with logging_cleanup_errors(self._run):
             caches.close_all()

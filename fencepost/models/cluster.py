@@ -166,7 +166,8 @@ class TroubledForm(Struct, frozen=True):
         is_outstanding: the occurrence that shows the problem is outstanding.
         is_restored: the problem is a run that a restore left without a result.
         ended_at: of the run, which the remaining fields describe too.
-        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is not known.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
+            if that is not known.
         failed_later: its last attempt failed, after an earlier one was lost.
         rerun_withdrawn: its latest rerun was withdrawn before it started.
     """

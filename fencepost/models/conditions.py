@@ -95,7 +95,8 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
         restored: how many of `count` a restore left without a result. They may never have started.
         job_id: of the latest, which the remaining fields describe too.
-        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill` or `lost`; null if that is not known.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
+            if that is not known.
         failed_later: its last attempt failed, after an earlier one was lost.
         rerun_withdrawn: its latest rerun was withdrawn before it started.
     """

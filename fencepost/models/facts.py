@@ -54,7 +54,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         renamed_from: the schedule's previous name.
         alive: the worker last saw the job of a restored run running.
         timeout_ms: the timeout that a rerun set.
-        stop_cause: what cut the work short: `timeout`, `shutdown` or `kill`.
+        stop_cause: what cut the work short: `timeout`, `shutdown`, `kill`, `hook` or `background`.
         backup_at: when the backup of a restore was taken.
         never_launched: the worker's ledger shows that the attempt never started.
     """

@@ -60,7 +60,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         retry_excluded: present if its reason is `permanent` because `retry_on` does not list the failure, and not
             because of a `PermanentError`. A task's own `idempotent=False` has the same effect.
         failure_kind: present if its work asked for a retry (`retry_requested`), or was stopped at a point that it did
-            not choose (`cut_off`).
+            not choose (`cut_off`), or was interrupted because its background processes were killed (`background`).
         worker_pod: present for a command or task whose worker runs in Kubernetes.
     """
 

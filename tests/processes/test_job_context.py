@@ -1,4 +1,4 @@
-"""Local times and killed background processes, on real workers of this release and of 0.9.0."""
+"""Local times, on real workers of this release and of 0.9.0."""
 
 import re
 
@@ -6,7 +6,6 @@ import pytest
 
 from tests.support.processes import ROOT, Cluster, wait_for
 from tests.support.releases import release_build
-from tests.support.side_effects import command_schedule
 
 pytestmark = pytest.mark.processes
 
@@ -69,12 +68,3 @@ def test_an_older_worker_bills_no_wrong_day(cluster):
     cluster.start("worker", program=release_build("0.9.0"), options=["--tasks", "billing"])
     backfill_two_days(cluster, "Failed")
     assert not any((cluster.folder / name).exists() for name in TARGETS)
-
-
-def test_status_reports_killed_processes_until_the_command_waits(cluster):
-    cluster.start("worker")
-    for script, is_reported in (("sleep 600 &", True), ("true & wait", False)):
-        cluster.apply(command_schedule("pay", script, every="1d", more="required = true"))
-        assert cluster.cli("trigger", "test/pay", "--wait").returncode == 0
-        status = cluster.cli("status")
-        assert (status.returncode, "left 1 background process" in status.stdout) == (0, is_reported)

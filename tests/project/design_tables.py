@@ -33,6 +33,7 @@ TABLE = re.compile(r"(<!-- printed: (\w+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
 ENDINGS = {
     Ending.COMPLETED: "It succeeded before a stop request reached it, or never noticed the request",
     Ending.SUCCESS_AFTER_STOP: "It exited with 0 or returned after the request reached it, so it may have quit early",
+    Ending.UNFINISHED: "It succeeded, but then a [hook](python-tasks.md#hooks) raised, or its [background processes](#background-processes) were killed",
     Ending.WORK_IN_FLIGHT: "It raised, but a thread or subprocess that it had started [may have finished the work](#work-in-flight)",
     Ending.FAILED: "It failed: a nonzero exit code, a signal, an exception or an error response",
     Ending.PERMANENT: "It raised `PermanentError`",

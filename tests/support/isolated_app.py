@@ -200,6 +200,18 @@ def had_helper(run, place: Path, how: str, age_s: float):
         time.sleep(0.01)
 
 
+@task("leaves", isolation="process")
+def leaves(how: str):
+    """Return while a subprocess is still running."""
+    if how == "shell":
+        os.system("sleep 600 &")
+    if how in {"detached", "both"}:
+        with detached():
+            subprocess.Popen(["sh", "-c", "tail -f /dev/null; true"])
+    if how in {"popen", "both"}:
+        subprocess.Popen(["sleep", "600"])
+
+
 @task("keeps-builtins", isolation="process")
 def keeps_builtins():
     """Keep functions of `os` in a class, as a finalizer does to survive the interpreter's exit, and pickle them."""

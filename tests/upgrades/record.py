@@ -278,7 +278,7 @@ idempotent = false
 retention = "3650d"
 command.shell = "echo paid >> retimed"
 """
-WITH_ORIGIN_AND_LEFTOVERS = """
+WITH_ORIGIN = """
 [[schedule]]
 namespace = "demo"
 name = "payroll"
@@ -287,7 +287,7 @@ origin = "2037-01-09T09:00"
 timezone = "Europe/London"
 required = true
 retention = "3650d"
-command.shell = "sleep 600 &"
+command.shell = "echo payroll"
 """
 ONCE = """
 [[schedule]]
@@ -529,13 +529,6 @@ def leave_served_period(cluster):
     apply(first + timedelta(minutes=90))
 
 
-def leave_killed_processes(cluster):
-    """Run a required command that leaves a background process; return what `status` reports of it."""
-    cluster.apply(WITH_ORIGIN_AND_LEFTOVERS)
-    trigger(cluster, "payroll", "Succeeded")
-    return cluster.json("status")["killed_processes"]
-
-
 def store_refusal(cluster):
     """Return the arguments of a request for an unknown schedule, whose refusal is stored under its key."""
     words = ["backfill", "demo/absent", *LEAP_DAY, "--key", fencepost.new_key()]
@@ -585,7 +578,7 @@ def record_cluster(folder, out):
         write_json(out / "marks.json", leave_marks(cluster))
         write_json(out / "retrying.json", leave_retrying_job(cluster))
         write_json(out / "local-time.json", leave_local_time(cluster))
-        write_json(out / "killed-processes.json", leave_killed_processes(cluster))
+        cluster.apply(WITH_ORIGIN)
         write_json(out / "once.json", leave_held_periods(cluster))
         write_json(out / "shifted.json", leave_shifted_paydays(cluster))
         leave_served_period(cluster)

@@ -268,7 +268,7 @@ def observed(build, folder):
                 yield from _commands(cluster, VERSION_9_COMMANDS, expand)
             if version >= 10:
                 when = 'every = "2w"\norigin = "2037-01-09T09:00"'
-                cluster.define(schedule("payroll", '["sh", "-c", "sleep 600 &"]', more="required = true", when=when))
+                cluster.define(schedule("payroll", '["echo", "payroll"]', more="required = true", when=when))
                 cluster.cli("trigger", "ops/payroll")
                 cluster.wait_state("payroll", "Succeeded")
                 for name in ("payment", "copy"):

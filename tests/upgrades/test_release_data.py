@@ -190,8 +190,9 @@ def assert_only_the_coming_payday_paid(cluster, release):
 def assert_version_10_features_kept(cluster, release):
     """Check an origin, the report of killed processes, and the local times from before an edit of the time zone."""
     assert cluster.json("next", "demo/payroll")[0]["at"] == "2037-01-09T09:00:00Z"
-    killed = json.loads((fixtures_of(release) / "killed-processes.json").read_text())
-    assert cluster.json("status")["killed_processes"] == killed != []
+    if CLUSTER_VERSIONS[release] < 12:  # later workers report such a command as interrupted
+        killed = json.loads((fixtures_of(release) / "killed-processes.json").read_text())
+        assert cluster.json("status")["killed_processes"] == killed != []
 
     run_id = json.loads((fixtures_of(release) / "local-time.json").read_text())["run_id"]
     assert cluster.cli("rerun", run_id, "--force", "--despite-evidence", "the only worker is new").returncode == 0

@@ -6,19 +6,20 @@ Libraries are found in `sys.modules`, never imported. A module lacks its attribu
 """
 
 import sys
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import copy_context
 from typing import Any
 
 from fencepost.worker.engine import django_caches, flask_context
 from fencepost.worker.engine.shared_objects import ASGIREF_LOCAL, warn_about_shared_objects
-from fencepost.worker.engine.task_log import IN_TASK_PROCESS
+from fencepost.worker.engine.task_log import IN_TASK_PROCESS, logging_cleanup_errors
 from fencepost.worker.task import Run
 
 # ruff: noqa: ANN401 - these libraries are optional, so their types cannot be named
 
 
-def separate_context(_run: Run) -> AbstractContextManager[object]:
+def separate_context(run: Run) -> AbstractContextManager[object]:
     """As the outermost hook, replace the inherited state of decimal, Django, Flask and Sentry, and warn of any other."""
     if IN_TASK_PROCESS.is_set():  # the import ran for this attempt alone, and its objects may belong to its context
         return flask_context.keep_app_context()
@@ -31,14 +32,25 @@ def separate_context(_run: Run) -> AbstractContextManager[object]:
         if _is_django_configured():
             _drop_database_connections()
         if has_caches:
-            stack.enter_context(django_caches.separate_clients(caches))
+            stack.enter_context(_only_cleanup(run, django_caches.separate_clients(caches)))
         if fork_scopes := _find("sentry_sdk", "isolation_scope"):
-            stack.enter_context(fork_scopes())
-        stack.enter_context(flask_context.replace_app_context())
+            stack.enter_context(_only_cleanup(run, fork_scopes()))
+        stack.enter_context(flask_context.replace_app_context())  # its teardown functions may commit
         warn_about_shared_objects(inherited)
         if has_caches:  # after the warning, which would take these caches for inherited objects
-            stack.enter_context(django_caches.reuse_redis_pools(caches))
+            stack.enter_context(_only_cleanup(run, django_caches.reuse_redis_pools(caches)))
         return stack.pop_all()
+
+
+@contextmanager
+def _only_cleanup(run: Run, manager: AbstractContextManager[object]) -> Iterator[None]:
+    """Use a manager whose exit holds none of the task's work, so that an error there does not interrupt the attempt."""
+    manager.__enter__()
+    try:
+        yield
+    finally:
+        with logging_cleanup_errors(run):
+            manager.__exit__(None, None, None)
 
 
 def _find(module: str, name: str) -> Any:

@@ -27,10 +27,10 @@ from fencepost.worker.engine.base import (
     WorkRef,
 )
 from fencepost.worker.engine.cgroup import is_empty
-from fencepost.worker.engine.command_tree import leftover_warning
 from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.keeper_pool import Keeper, KeeperPool
+from fencepost.worker.engine.leftovers import leftover_warning
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output import not_stored_warning
 from fencepost.worker.engine.output_folder import OutputFolder
@@ -39,7 +39,7 @@ from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import Claim, CommandTarget, SecretName, StreamName
+from fencepost.worker.protocol import BACKGROUND, Claim, CommandTarget, SecretName, StreamName
 from fencepost.worker.shifted_time import shifted_local_time
 
 INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
@@ -127,7 +127,7 @@ class CommandEngine:
         job = self._encode_job(claim, token, default_user, expires_at_s=capability.expires_at_s)
         while True:
             try:
-                return await self._start(key, job, is_task=is_task)
+                return await self._start(key, job, is_task=is_task, is_notification=claim.binding.is_notification)
             except TemporarilyRefused:
                 if self._clock.mono_s() + _RETRY_S >= until_s:
                     raise
@@ -166,7 +166,7 @@ class CommandEngine:
             raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")
         return job
 
-    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool) -> "CommandWork":
+    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool, is_notification: bool) -> "CommandWork":
         """Try once to start the job under a keeper; raise Refused or TemporarilyRefused if it did not start.
 
         If the keeper dies during the start, kill the job's processes and raise SubmissionUnknown.
@@ -177,7 +177,7 @@ class CommandEngine:
             raise TemporarilyRefused(f"cannot create a supervisor process: {fault.strerror}") from fault
         record = await keeper.next_record()
         if record is not None and record.state == "running":
-            self._observed[key] = work = CommandWork(keeper, record, self._limits)
+            self._observed[key] = work = CommandWork(keeper, record, self._limits, is_notification=is_notification)
             return work
         has_begun = record is None and keeper.may_have_started(*key)
         keeper.release()
@@ -216,12 +216,15 @@ class CommandEngine:
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
-        return CommandWork(self._keepers.adopt(record), record, self._limits, is_cancelled=ref.stop_requested)
+        keeper = self._keepers.adopt(record)
+        return CommandWork(
+            keeper, record, self._limits, is_cancelled=ref.stop_requested, is_notification=ref.is_notification
+        )
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome of an attempt that was reported as unknown, if its keeper has since recorded one."""
         record = self.late_record(ref)
-        return None if record is None else command_outcome(record)
+        return None if record is None else command_outcome(record, is_notification=ref.is_notification)
 
     def late_record(self, ref: WorkRef) -> Record | None:
         """Return the final record behind `late_outcome`, if there is one."""
@@ -280,7 +283,16 @@ class CommandEngine:
 class CommandWork:
     """A handle to stop or await a command through its keeper, whichever incarnation started it (`base.Work`)."""
 
-    def __init__(self, keeper: Keeper, record: Record, limits: Limits, *, is_cancelled: bool = False) -> None:
+    def __init__(
+        self,
+        keeper: Keeper,
+        record: Record,
+        limits: Limits,
+        *,
+        is_cancelled: bool = False,
+        is_notification: bool = False,
+    ) -> None:
+        self._is_notification = is_notification
         self._is_cancelled = is_cancelled
         self._keeper = keeper
         self._record = record
@@ -321,7 +333,7 @@ class CommandWork:
 
     async def observe(self) -> Outcome:
         """Wait for the outcome; raises as `final_record`."""
-        return command_outcome(await self.final_record())
+        return command_outcome(await self.final_record(), is_notification=self._is_notification)
 
     async def final_record(self) -> Record:
         """Wait for the keeper's final record; raise OutcomeUnknown if the keeper dies or cannot confirm termination.
@@ -392,12 +404,15 @@ def stop_cause(record: Record) -> StopCause | None:
     return StopCause.SHUTDOWN if record.shutdown else _STOP_CAUSES.get(record.cause)
 
 
-def command_outcome(record: Record) -> Outcome:
+def command_outcome(record: Record, *, is_notification: bool = False) -> Outcome:
     """Convert a keeper's final record, possibly a refusal."""
     if record.state == "refused":
         return refused_outcome(record.why, record.started_ms, job_at_fault=not record.not_now)
     cause = stop_cause(record)
-    success = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
+    # A notification's `mail` may leave a process behind, and nobody would rerun it if it were interrupted.
+    has_lost_work = record.ended > 0 and not is_notification
+    unstopped = Ending.UNFINISHED if has_lost_work else Ending.COMPLETED
+    success = unstopped if cause is None else Ending.SUCCESS_AFTER_STOP
     output_loss = not_stored_warning(record.output_error)
     shutdown = _SHUTDOWN_EVIDENCE[record.cause] if record.shutdown else ""
     memory = _OUT_OF_MEMORY if record.out_of_memory else ""
@@ -407,12 +422,11 @@ def command_outcome(record: Record) -> Outcome:
         exit_code=record.exit_code,
         ended_ms=record.ended_ms,
         tail=record.tail,
-        evidence="; ".join(
-            filter(None, (shutdown, memory, leftover_warning(record.ended) if record.ended else "", output_loss))
-        ),
+        evidence="; ".join(filter(None, (shutdown, memory, leftover_warning(record), output_loss))),
         output_sizes=record.output_sizes,
         output_loss=output_loss,
         killed_processes=record.ended,
+        stop_cause=BACKGROUND if has_lost_work else None,
     )
     return apply_verdict(observed, "command", success if record.exit_code == 0 else Ending.FAILED, cause)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.worker.engine import host
+from fencepost.worker.engine.leftovers import find_helpers, leftover_warning, list_names, name_processes
 from fencepost.worker.engine.oom_kills import SAMPLE_S, RecentKills
 from fencepost.worker.engine.output import Stream, tail_text
 from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, UNSTOPPED, Job, Limits, Record
@@ -18,11 +19,6 @@ _MIN_SCAN_S: Final = 0.01
 _MAX_SCAN_S: Final = 0.25
 _STUCK_SCAN_S: Final = 5.0  # scan interval for processes that survived SIGKILL
 _NEVER: Final = float("inf")
-
-
-def leftover_warning(count: int) -> str:
-    """Return the warning for a command that exited before its background processes did."""
-    return f"killed {count} background process(es) still running when the command exited; make it wait for them"
 
 
 def _was_terminated_by_init() -> bool:
@@ -69,7 +65,10 @@ class CommandTree:
         self._next_scan_mono_s = 0.0
         self._scan_delay_s = _MIN_SCAN_S
         self._signalled: set[host.Key] = set()
-        self._not_leftovers: set[host.Key] = set()
+        self._wait_until_mono_s = _NEVER  # for background processes, after an exit with 0
+        self._awaited: dict[host.Key, str] = {}
+        self._helpers: set[host.Key] = set()
+        self._leftovers: dict[host.Key, str] = {}
 
     def drain(self, source: int) -> bool:
         """Store the output available on one pipe; at EOF, stop tracking the pipe and return False."""
@@ -86,6 +85,11 @@ class CommandTree:
         """Reap and signal processes; return the seconds until the next call, or None once the record is final."""
         empty = self._reap()  # first, so that an exit takes precedence over a later stop
         now_s = time.monotonic()
+        has_just_succeeded = self._record.cause is None and self._record.exit_code == 0
+        if has_just_succeeded and stop_requested:
+            self._count_leftovers(self._awaited)  # the worker may have killed them already
+        elif has_just_succeeded and not empty and self._awaits_leftovers(now_s):
+            return self._next_scan_mono_s - now_s
         if self._record.cause is None:
             self._record_cause(now_s, stop_requested=stop_requested)
         if not empty and self._record.cause is None:
@@ -108,7 +112,7 @@ class CommandTree:
                 err.annotate(hint)
             record.tail = tail_text(err.last, out.last)
         if record.ended:
-            err.annotate(leftover_warning(record.ended))
+            err.annotate(leftover_warning(record))
         out.close()
         err.close()
         record.output_sizes = (out.files.size, err.files.size)
@@ -128,6 +132,24 @@ class CommandTree:
                 self._record.exit_code = os.waitstatus_to_exitcode(status)
                 self._record.ended_ms = time.time_ns() // 1_000_000
 
+    def _awaits_leftovers(self, now_s: float) -> bool:
+        """Return whether to give the background processes of a command that exited with 0 more time to finish."""
+        self._wait_until_mono_s = min(self._wait_until_mono_s, now_s + self._limits.leftover_wait_s)
+        if now_s >= self._wait_until_mono_s:
+            return False
+        if now_s >= self._next_scan_mono_s:
+            alive = host.descendants(self._record.keeper)
+            helpers = find_helpers(alive, self._record.keeper[0], self._job.output)
+            self._awaited = name_processes([each for each in alive if each.key not in helpers])
+            if helpers and not self._awaited:
+                return False
+            self._next_scan_mono_s = min(now_s + _MAX_SCAN_S, self._wait_until_mono_s)
+        return True
+
+    def _count_leftovers(self, names: dict[host.Key, str]) -> None:
+        self._leftovers = names | self._leftovers
+        self._record.ended, self._record.leftovers = len(self._leftovers), list_names(self._leftovers)
+
     def _record_cause(self, now_s: float, *, stop_requested: bool) -> None:
         """Record why the tree must terminate, if it must: exit, stop request or timeout, in that order."""
         if self._record.exit_code is not None:
@@ -140,6 +162,7 @@ class CommandTree:
         else:
             return
         self._stop_mono_s, self._stop_ticks = now_s, host.now_ticks()
+        self._next_scan_mono_s = now_s
         if self._record.cause != "exited":
             self._record.stopped_mono_s = now_s
             with suppress(OSError):  # a command has no marker
@@ -158,9 +181,9 @@ class CommandTree:
         past_grace_s = now_s - self._stop_mono_s - (limits.leftover_grace_s if has_exited else limits.stop_grace_s)
         alive = host.descendants(self._record.keeper)
         if has_exited and not self._signalled:
-            orphans = (each for each in alive if each.parent == self._record.keeper[0])
-            self._not_leftovers = {each.key for each in orphans if host.exits_by_itself(each.pid)}
+            self._helpers = find_helpers(alive, self._record.keeper[0], self._job.output)
         unsignalled = [each for each in alive if each.key not in self._signalled]
+        names = name_processes(unsignalled if has_exited else ())  # now, because a killed process has none
         if past_grace_s >= 0:
             for each in alive:
                 # The tree has its own sessions, so its groups contain no unrelated process.
@@ -171,7 +194,7 @@ class CommandTree:
             unsignalled = [each for each in unsignalled if host.send_signal(each.key, signal.SIGTERM)]
         self._signalled.update(each.key for each in unsignalled)
         if has_exited:
-            self._record.ended = len(self._signalled - self._not_leftovers)
+            self._count_leftovers({each.key: names[each.key] for each in unsignalled if each.key not in self._helpers})
         if past_grace_s >= limits.kill_s and not self._record.trouble:
             self._report_unconfirmed(
                 f"still running {limits.kill_s:.0f} s after SIGKILL; alive: process(es) {host.format_pids(alive)}",

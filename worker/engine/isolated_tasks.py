@@ -38,7 +38,7 @@ from fencepost.worker.engine.task_server import server_command, task_argv
 from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
+from fencepost.worker.protocol import BACKGROUND, MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
 from fencepost.worker.task_policy import MAX_RETRY_IN_MS, has_retry_on, policy_of
@@ -77,6 +77,7 @@ class _StoredResult(msgspec.Struct):
     is_listed: bool = False
     was_stopped: bool = False
     forbids_repeat: bool = False
+    unfinished: str = ""
 
 
 class _StoredRequest(msgspec.Struct):
@@ -304,12 +305,16 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
             notes.insert(0, "the function returned, but its tracked work had not finished")
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
         ending, cause = _classify_exit(record.exit_code, cause, has_returned=has_returned)
+        if ending is Ending.COMPLETED and record.leftovers:
+            ending = Ending.UNFINISHED  # `process` has the cause
         is_unlisted = ending is Ending.FAILED and not _bypasses_retry_on(record.exit_code, cause)
         if is_unlisted and _read_request(folder).has_retry_on:
             ending, observed = Ending.PERMANENT, replace(observed, retry_excluded=True)
         return apply_verdict(observed, "task", ending, cause)
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
         cause = None
+    if stored.succeeded and record.leftovers:  # a keeper before 0.12.0 names none, and its count includes helpers
+        stored = replace(stored, unfinished=BACKGROUND)
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
     result = result._replace(
         possibly_completed=stored.possibly_completed,
@@ -319,6 +324,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
         is_listed=stored.is_listed,
         was_stopped=stored.was_stopped,
         forbids_repeat=stored.forbids_repeat,
+        unfinished=stored.unfinished,
     )
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)
@@ -358,8 +364,9 @@ def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[En
         return Ending.WORK_IN_FLIGHT, cause
     if not stored.succeeded:
         return Ending.PERMANENT if stored.permanent else Ending.FAILED, cause
-    saw_stop = cause is not None and (stored.saw_stop or intercepted)
-    return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED, cause
+    if cause is not None and (stored.saw_stop or intercepted):
+        return Ending.SUCCESS_AFTER_STOP, cause
+    return Ending.UNFINISHED if stored.unfinished else Ending.COMPLETED, cause
 
 
 def _classify_exit(

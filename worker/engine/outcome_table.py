@@ -32,6 +32,8 @@ class Ending(Enum):
     """It reported success, and no stop request can have cut it short."""
     SUCCESS_AFTER_STOP = "success_after_stop"
     """It reported success after a stop request reached it, so it may have finished or given up."""
+    UNFINISHED = "unfinished"
+    """It reported success, but a hook then raised or a background process was killed. The engine names which."""
     WORK_IN_FLIGHT = "work_in_flight"
     """A task raised after a stop request, but work that it had in flight did not fail and may have completed."""
     FAILED = "failed"
@@ -76,6 +78,7 @@ _MAY_BE_COMPLETE: Final = (None, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERR
 ROWS: Final = (
     Row(_ALL, Ending.COMPLETED, (_V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED)),
     Row(("command", "task", "pod"), Ending.SUCCESS_AFTER_STOP, _MAY_BE_COMPLETE),
+    Row(("command", "task"), Ending.UNFINISHED, (_V.INTERRUPTED, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERRUPTED)),
     Row(("task",), Ending.WORK_IN_FLIGHT, _MAY_BE_COMPLETE),
     Row(_ALL, Ending.FAILED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
     Row(("task",), Ending.PERMANENT, (_V.PERMANENT, _V.CANCELLED, _V.PERMANENT, _V.PERMANENT)),
@@ -102,6 +105,7 @@ VERDICTS: Final[Mapping[tuple[Kind, Ending, StopCause | None], Verdict]] = Mappi
 RESULTS: Final[Mapping[Ending, WorkResult]] = {
     Ending.COMPLETED: "succeeded",
     Ending.SUCCESS_AFTER_STOP: "succeeded",
+    Ending.UNFINISHED: "succeeded",
     Ending.WORK_IN_FLIGHT: "succeeded",  # so that voters of every release require an override for a rerun
     Ending.FAILED: "failed",
     Ending.PERMANENT: "failed",
@@ -123,7 +127,8 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
 
     Args:
         observed: supplies the details, and the `reason` to use if the attempt failed or was cancelled. Its
-            `failure_kind` is set if the engine knows more than the exit code and `cause` show.
+            `failure_kind` is set if the engine knows more than the exit code and `cause` show, and its `stop_cause`
+            if the work is `UNFINISHED`.
     """
     verdict = VERDICTS[kind, ending, cause]
     timed_out = cause is StopCause.TIMEOUT and ending is not Ending.NOT_STARTED
@@ -139,11 +144,13 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
         retry_excluded=observed.retry_excluded and verdict is Verdict.PERMANENT,
         in_flight=ending is Ending.WORK_IN_FLIGHT,
         failure_kind=failure_kind,
-        stop_cause=_name_stop_cause(observed, cause) if was_cut_short else None,
+        stop_cause=_name_stop_cause(observed, ending, cause) if was_cut_short else None,
     )
 
 
-def _name_stop_cause(observed: Outcome, cause: StopCause | None) -> str | None:
+def _name_stop_cause(observed: Outcome, ending: Ending, cause: StopCause | None) -> str | None:
+    if ending is Ending.UNFINISHED:
+        return observed.stop_cause
     if cause is not None:
         return cause.value
     # Without a stop request, only the status of a process shows a kill. A task can also cancel its own run.

@@ -25,6 +25,8 @@ Python cannot see who sent a signal, and a rename works on a full disk.
 """
 CANCELLED: Final = "cancelled"
 """The worker creates this file before it cancels a task, because the keeper cannot tell that from a shutdown."""
+HELPERS: Final = "helpers"
+"""An isolated task's process lists in this file the PIDs of its children that hold none of its work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,12 +38,14 @@ class Limits:
         leftover_grace_s: the same for background processes left when the command exits.
         kill_s: from the first SIGKILL until surviving processes are reported.
         drain_s: how long to wait for EOF after the last process exits.
+        leftover_wait_s: how long background processes such as `tee` may take to finish after an exit with 0.
     """
 
     stop_grace_s: float = 10.0
     leftover_grace_s: float = 1.0
     kill_s: float = 30.0
     drain_s: float = 2.0
+    leftover_wait_s: float = 2.0
 
 
 @dataclass
@@ -95,7 +99,8 @@ class Record:
         command: the main process, once started.
         exit_code: its exit code, or -N for signal N; None while it runs.
         cause: whichever came first of exit, stop request and timeout.
-        ended: the number of leftover background processes that were killed.
+        ended: the number of leftover background processes that were killed, except those that hold no work.
+        leftovers: names the first few of them. A keeper before 0.12.0 does not.
         trouble: why termination cannot be confirmed; the keeper continues, and `over` may follow.
         alive: processes were still running when `trouble` was set.
         why: the reason for a refusal.
@@ -132,6 +137,7 @@ class Record:
     shutdown: bool = False
     out_of_memory: bool = False
     pid_namespace: str = ""
+    leftovers: str = ""
 
     @property
     def is_final(self) -> bool:

@@ -108,7 +108,9 @@ def forbid_unrequested_retry(outcome: Outcome) -> Outcome:
 def task_ending(result: Result, *, saw_stop: bool) -> Ending:
     """Classify a function's result. `saw_stop`: a stop request reached it or its tracked work."""
     if result.succeeded:
-        return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED
+        if saw_stop:
+            return Ending.SUCCESS_AFTER_STOP
+        return Ending.UNFINISHED if result.unfinished else Ending.COMPLETED
     if result.possibly_completed:
         return Ending.WORK_IN_FLIGHT
     if result.permanent:
@@ -119,7 +121,7 @@ def task_ending(result: Result, *, saw_stop: bool) -> Ending:
 def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:
     """Return the outcome of a function's result, in process or isolated. The evidence names any stop request."""
     if cause is not None and result.succeeded:
-        noticed = "without seeing" if ending is Ending.COMPLETED else "after seeing"
+        noticed = "after seeing" if ending is Ending.SUCCESS_AFTER_STOP else "without seeing"
         result = result.with_note(f"finished {noticed} the stop request ({cause.value})")
     if cause is not None and ending is Ending.WORK_IN_FLIGHT:
         result = result.with_note(
@@ -131,6 +133,8 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     )
     if not result.succeeded:
         observed = replace(observed, retry_excluded=result.retry_excluded, failure_kind=_failure_kind(result, cause))
+    if ending is Ending.UNFINISHED:
+        observed = replace(observed, stop_cause=result.unfinished)
     if ending is Ending.FAILED and result.retry_in_ms is not None:
         at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # older voters read only `retry_after_ms`
         observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)

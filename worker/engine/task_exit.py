@@ -12,7 +12,9 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from fencepost.worker.engine import host
 from fencepost.worker.engine.open_files import flush_open_files
+from fencepost.worker.engine.record import HELPERS
 from fencepost.worker.engine.task_log import REPORTED_TO_TRACKER
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.task_signals import is_stopped_by_keeper
@@ -29,7 +31,10 @@ RETURNED: Final = "returned"
 EXIT_RETRYABLE: Final = 1
 """The fallback exit status after an exception that may be retried."""
 EXIT_SAW_STOP: Final = 117
-"""The exit status of a task that was asked to stop and may be complete. It counts only if `RESULT` cannot be written."""
+"""The exit status of a task that may be complete, but was asked to stop or whose hook raised.
+
+It counts only if `RESULT` cannot be written.
+"""
 EXIT_PERMANENT: Final = 118
 """The fallback exit status of a task that raised `PermanentError`."""
 EXIT_EXCLUDED: Final = 119
@@ -73,13 +78,14 @@ class TaskExit:
         """
         self._result, tracker = result, self._tracker
         self._function_finished.set()
-        if result.succeeded and tracker is not None and tracker.delays_exit():
+        if result.succeeded and not result.unfinished and tracker is not None and tracker.delays_exit():
             with suppress(OSError):
                 (self._folder / RETURNED).touch()
         else:
             self._store()  # now, in case the process is killed while it waits
         if tracker is not None:
             self._wait_for_work(tracker, loop)
+            _list_helpers(self._folder, tracker)
         self._start_watchdog()
         return self._exit_status()
 
@@ -104,7 +110,7 @@ class TaskExit:
             self._leave_lifespans()  # last, so that it cannot decide the outcome
 
     def _exit_status(self) -> int:
-        if self._result.possibly_completed:
+        if self._result.possibly_completed or self._result.unfinished:
             return EXIT_SAW_STOP
         if self._result.retry_excluded:
             return EXIT_EXCLUDED
@@ -156,6 +162,14 @@ class TaskExit:
         with suppress(OSError):
             draft.write_text(json.dumps(fields), "ascii")
             draft.replace(self._folder / RESULT)
+
+
+def _list_helpers(folder: Path, tracker: "Tracker") -> None:
+    """Tell the keeper which subprocesses hold no work of the task: those of imports, libraries and `detached`."""
+    with suppress(OSError):
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # raises if there is none, which saves the scan
+        helpers = {each.pid for each in host.children(os.getpid())} - tracker.process_ids()
+        (folder / HELPERS).write_text(" ".join(map(str, helpers)), "ascii")
 
 
 def _end_main_thread_at(finished: threading.Event) -> None:

@@ -5,7 +5,8 @@ take the same steps, and let no exception escape:
 
 1. Enter the hooks in order. If one raises, the function is not called.
 2. Call the function, and turn its return or exception into a `Result`.
-3. Exit the entered hooks in reverse order. A failure there only adds a note to the result.
+3. Exit the entered hooks in reverse order. One that raises after a success may have failed to commit the task's work,
+   so the attempt is interrupted, and the hooks around it see that exception. After a failure, it only adds a note.
 
 Hooks are exited by hand, because `ExitStack` would let a hook suppress or replace the task's exception.
 
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
 _NO_EXCEPTION: Final = (None, None, None)
+_HOOK: Final = "hook"  # `protocol.HOOK`; importing that would slow every isolated start
 _DELIVERY_TURNS: Final = 24
 """The iterations of the event loop for which a cancellation waits, so that finished work can deliver its result.
 
@@ -65,8 +67,8 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
     while entered:
         try:
             entered.pop().__exit__(*exc_info)
-        except BaseException as fault:  # noqa: BLE001 - failed cleanup must not cause finished work to be retried
-            result = _note_hook_failure(result, fault, exc_info, run)
+        except BaseException as fault:  # noqa: BLE001 - as an ordinary failure, it would retry finished work
+            result, exc_info = _handle_hook_failure(result, fault, exc_info, run)
     EXITING_HOOKS.set(None)
     CURRENT_RUN.reset(reset_token)
     del exc_info  # its traceback refers to this frame, and would keep the task's locals alive
@@ -103,7 +105,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
             else:
                 manager.__exit__(*exc_info)
         except BaseException as fault:  # noqa: BLE001 - as in `call_blocking`
-            result = _note_hook_failure(result, fault, exc_info, run)
+            result, exc_info = _handle_hook_failure(result, fault, exc_info, run)
     del exc_info  # as in `call_blocking`
     return result
 
@@ -176,14 +178,18 @@ def _handle_exception(fault: BaseException, run: Run, original_pid: int, *, call
     return result, (type(fault), fault, fault.__traceback__)
 
 
-def _note_hook_failure(result: Result, fault: BaseException, exc_info: ExcInfo, run: Run) -> Result:
-    """Log a hook's exception and note it in the result, unless the hook only re-raised the task's own."""
-    _, task_exception, _ = exc_info
-    if fault is task_exception:
-        return result
+def _handle_hook_failure(result: Result, fault: BaseException, exc_info: ExcInfo, run: Run) -> tuple[Result, ExcInfo]:
+    """Log the exception of a hook's exit; return the result with it, and the info for the remaining hooks."""
+    _, earlier_exception, _ = exc_info
+    if fault is earlier_exception:  # the hook only raised it again
+        return result, exc_info
     note = f"a hook failed after the task: {task_result.describe_exception(fault)}"
-    task_log.log(run, note, fault=fault)
-    return result.with_note(note)
+    result = result.with_note(note)
+    if earlier_exception is not None:
+        task_log.log(run, note, fault=fault)
+        return result, exc_info
+    logged = task_log.log_failure(run, "interrupted", result.evidence, fault=fault)
+    return result._replace(unfinished=_HOOK, logged=logged), (type(fault), fault, fault.__traceback__)
 
 
 def _exit_if_forked(original_pid: int, status: int) -> None:

@@ -3,7 +3,8 @@
 import logging
 import sys
 import traceback
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from threading import Event
 from typing import Final, NamedTuple
 
@@ -97,6 +98,15 @@ def log(
             exc_info=None if fault is None else (type(fault), fault, fault.__traceback__),
             extra={f"fencepost_{name}": value for name, value in fields.items()},
         )
+
+
+@contextmanager
+def logging_cleanup_errors(run: Attempt) -> Iterator[None]:
+    """Log an error of the block instead of raising it, which from a hook would interrupt a task that has succeeded."""
+    try:
+        yield
+    except Exception as fault:  # noqa: BLE001 - a library's cleanup can raise anything
+        log(run, "the cleanup after the task failed", fault=fault)
 
 
 def _has_error_tracker() -> bool:

@@ -71,6 +71,7 @@ class Result(NamedTuple):
         was_stopped: a stop request preceded its exception. The engine may know of one that the function did not.
         forbids_repeat: its task declares `idempotent=False`.
         stops_retries: it is idempotent and raised `PermanentError`. An interruption would be retried in spite of that.
+        unfinished: why a success may not have completed the work: `protocol.HOOK` or `protocol.BACKGROUND`.
     """
 
     succeeded: bool
@@ -89,6 +90,7 @@ class Result(NamedTuple):
     was_stopped: bool = False
     forbids_repeat: bool = False
     stops_retries: bool = False
+    unfinished: str = ""
 
     @property
     def requests_retry(self) -> bool:

@@ -177,6 +177,12 @@ class Tracker:
             started = [each.thread_id for each in self._items.copy().values() if each.thread_id is not None]
         return [*self.threads.copy(), *started]
 
+    def process_ids(self) -> set[int]:
+        """Return the PIDs of the tracked processes."""
+        from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
+
+        return {each.key[0] for each in self._items.copy() if isinstance(each, TrackedProcess)}
+
     def cancel_tasks(self) -> None:
         """Cancel each tracked asyncio task once. Call this from the event loop's thread."""
         for task, cancellable in self.children.copy().items():

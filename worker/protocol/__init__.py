@@ -361,7 +361,11 @@ POSSIBLY_COMPLETE: Final = "possibly_complete"
 PERMANENT: Final = "permanent"
 """Reason of a Failed attempt whose `Finish` was permanent. Never sent, because older voters would store it and retry."""
 INTERRUPTED: Final = "interrupted"
-"""Reason of a Quiesced attempt that a timeout or shutdown stopped, and whose work may or may not have finished."""
+"""Reason of a Quiesced attempt that was cut short, and whose work may or may not have finished."""
+HOOK: Final = "hook"
+"""The `stop_cause` of a task that succeeded, but one of whose hooks then raised, as a failed commit does."""
+BACKGROUND: Final = "background"
+"""The `stop_cause` of work that reported success before its background processes had finished, which were killed."""
 
 
 class ConfirmStopped(Report, frozen=True, tag="confirm_stopped", kw_only=True):
@@ -412,7 +416,7 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
 
 
 class Interruption(Struct, frozen=True):
-    """A timeout or shutdown stopped the work, which may or may not have finished.
+    """Something cut the work short, such as a timeout or shutdown, so it may or may not have finished.
 
     Attributes:
         result: what the work reported, as in `ConfirmStopped`.
@@ -428,7 +432,8 @@ class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
     Attributes:
         interrupted: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
         in_flight: as in `ConfirmStopped`.
-        stop_cause: as in `Finish`.
+        stop_cause: as in `Finish`, or `hook` if a task's hook raised after its success, or `background` if its
+            background processes were killed. From cluster version 12, `background` prevents a retry.
         never_launched: as in `CannotTell`.
     """
 

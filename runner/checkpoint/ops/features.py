@@ -200,3 +200,5 @@ class Feature(Enum):
     """When a pruning replaces a dependant's upstream and leaves a period out, the backfill of that period starts it."""
     MANUAL_RUN_MARKS = 11
     """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""
+    UNRETRIED_LEFTOVERS = 12
+    """An attempt that was interrupted because its background processes were killed is not retried, even if idempotent."""

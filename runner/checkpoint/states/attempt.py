@@ -51,7 +51,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Restore,
     Resume,
 )
-from fencepost.runner.checkpoint.states.attempt_effects import is_already_applied, with_effects
+from fencepost.runner.checkpoint.states.attempt_effects import is_already_applied, with_effects, with_killed_leftovers
 from fencepost.runner.checkpoint.states.attempt_guards import Request, first_denial, resolves_unknown
 from fencepost.runner.checkpoint.states.completion import proved_not_started, with_result
 from fencepost.runner.checkpoint.states.evidence import is_trusted, with_evidence
@@ -325,6 +325,7 @@ def _apply_transition(rule: Transition, request: Request[Command]) -> tuple[Atte
     has_cause = moved.state is _QUIESCED and isinstance(command, Finish | Quiet) and bool(command.stop_cause)
     if has_message or has_cause or isinstance(command, Attest | ConfirmExit):
         moved = with_evidence(moved, command, request.facts, request.now_ms)
+    moved = with_killed_leftovers(moved, command, request.facts.version)
     return with_result(moved, command, request.facts.version), Moved()
 
 

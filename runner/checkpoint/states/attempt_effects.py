@@ -20,6 +20,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import (
     CANCELLED_BEFORE_LAUNCH,
@@ -48,6 +49,7 @@ from fencepost.runner.checkpoint.states.former_holders import with_adopter
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
 from fencepost.worker.protocol import (
+    BACKGROUND,
     INTERRUPTED,
     MAX_TAIL_BYTES,
     PERMANENT,
@@ -215,6 +217,17 @@ def _after_proof_of_stop(attempt: Attempt, state: AttemptState, proof: Quiet, no
         # The schedule's `on_unknown` does not accept the proof, so the attempt stays unfinished until it is attested.
         return replace(stopped, reason=CANNOT_TELL)
     return replace(stopped, reason=PROVED_STOPPED, ended_ms=now_ms)
+
+
+def with_killed_leftovers(attempt: Attempt, command: Command, version: int) -> Attempt:
+    """Mark an attempt that was just interrupted because its background processes were killed, for `repeats`.
+
+    The report's own cause is only kept as evidence, which may be dropped later.
+    """
+    has_killed = isinstance(command, Quiet) and command.stop_cause == BACKGROUND and attempt.state is _QUIESCED
+    if has_killed and Feature.UNRETRIED_LEFTOVERS.is_in(version):
+        return replace(attempt, failure_kind=BACKGROUND)
+    return attempt
 
 
 def _after_cancel(attempt: Attempt, state: AttemptState, now_ms: int) -> Attempt:

@@ -32,7 +32,7 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT, NOT_STARTED, REFUSED
 from fencepost.runner.checkpoint.states.evidence import raised_after_stop
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
-from fencepost.worker.protocol import AFTER_STOP, CUT_OFF, EXPLICIT, PERMANENT, RETRY_REQUESTED, Finish
+from fencepost.worker.protocol import AFTER_STOP, BACKGROUND, CUT_OFF, EXPLICIT, PERMANENT, RETRY_REQUESTED, Finish
 
 NOT_IDEMPOTENT: Final = "not_idempotent"
 """Why a retry or rerun was withdrawn: the work turned out to be under `false`, and may already have had an effect."""
@@ -172,7 +172,7 @@ def _is_retried_as_idempotent(stopped: Attempt) -> bool:
     if stopped.reason == RESTORED:
         return False  # the attempts that the backup lacks may have used up the retries, or have been cancelled
     if stopped.state is AttemptState.QUIESCED:
-        return True
+        return stopped.failure_kind != BACKGROUND  # each retry would start the same processes, and have them killed
     if stopped.reason == PERMANENT and not stopped.retry_excluded:
         return False  # the task raised `PermanentError`
     return stopped.failure_kind in {CUT_OFF, RETRY_REQUESTED}

@@ -21,7 +21,7 @@ from fencepost.worker.engine.base import (
 from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.outcome import Outcome, Receipt
-from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
+from fencepost.worker.protocol import BACKGROUND, Claim, FailureReason, WebhookTarget
 from tests import promises
 from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.receivers import Reception
@@ -35,6 +35,7 @@ FOR_EVER_S = 1e6
 OK = 200
 NEVER_ENDS = 0.06  # share of misbehaving jobs
 PODS = 0.5  # share of misbehaving jobs that a restarted worker can reattach to
+LEAVES_PROCESS = 0.2  # share of the misbehaving commands that exit with 0
 CONTAINERS = 0.2  # share of hosts whose jobs all die with the worker
 CONFINED = 0.6  # share of hosts whose jobs cannot leave their cgroup
 ESCAPES = 0.5  # share of the other hosts' jobs
@@ -58,9 +59,10 @@ class Behaviour:
     is_pod: bool = False  # its outcome follows the table's rows for pods
     loses_result: bool = False  # its stop is confirmed, but its exit code is not reported
     is_evicted: bool = False  # after `lasts_s` it gives up with `stop_exit_code`, instead of finishing
+    leaves_process: bool = False  # it exits with 0 before a background process has finished its work
 
 
-def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
+def draw_behaviour(random: Random, *, wild: float, leftovers: bool = False) -> Behaviour:
     """Draw a job's behaviour. With probability `wild`, it may be refused, fail, hang or ignore stops."""
     if random.random() >= wild:
         plain = Behaviour(lasts_s=0.1 + 0.6 * random.random(), submit_s=0.02 * random.random())
@@ -78,7 +80,7 @@ def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
         return Behaviour(lasts_s=FOR_EVER_S, stop_delay_s=None, addressable=drawn.addressable)
     if drawn.addressable and random.random() < PODS:
         return replace(drawn, is_pod=True, loses_result=random.random() < 0.6, is_evicted=random.random() < 0.4)
-    return drawn
+    return replace(drawn, leaves_process=leftovers and drawn.exit_code == 0 and random.random() < LEAVES_PROCESS)
 
 
 @dataclass
@@ -157,7 +159,7 @@ class Machine:
         if work.behaviour.is_evicted and work.alive:
             work.cause = work.cause or StopCause.SHUTDOWN
             self.end(work, work.behaviour.stop_exit_code)
-        work.completed = work.alive and work.behaviour.exit_code == 0
+        work.completed = work.alive and work.behaviour.exit_code == 0 and not work.behaviour.leaves_process
         self.end(work, work.behaviour.exit_code)
 
     def end(self, work: Work, exit_code: int | None) -> None:
@@ -255,12 +257,15 @@ def _outcome(work: Work, code: int) -> Outcome:
         observed = Outcome(code == 0, reason, None, work.ended_ms, http_status=status)
         return apply_verdict(observed, "webhook", ending, work.cause)
     ending = Ending.FAILED if code else Ending.SUCCESS_AFTER_STOP if work.cause else Ending.COMPLETED
+    if ending is Ending.COMPLETED and work.behaviour.leaves_process:
+        ending = Ending.UNFINISHED
     observed = Outcome(
         succeeded=code == 0,
         reason=None if code == 0 else "exit",
         exit_code=code,
         ended_ms=work.ended_ms,
         tail="" if code == 0 else "it failed",
+        stop_cause=BACKGROUND if ending is Ending.UNFINISHED else None,
     )
     return apply_verdict(observed, "pod" if work.behaviour.is_pod else "command", ending, work.cause)
 

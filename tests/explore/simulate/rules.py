@@ -52,12 +52,17 @@ class AttemptRules:
             work = self._rows._world.work_of(key)
             fits = work is not None and (work.alive, work.cause) == (False, StopCause.SHUTDOWN)
             fits = fits and (work.exit_code == 0 or work.behaviour.loses_result)
+            fits = fits or self._has_left_process(key)
             self._expect(fits, f"{key} is interrupted, but no shutdown made its work exit with 0 or no result: {work}")
         elif state == "Quiesced":
             fits = was == "Unknown" or (was == "Cancelling" and before["unresolved"])
             self._expect(fits, f"{key} is attested while {was}, its stop may still be confirmed")
         if row["timeout_ms"] is not None:
             self._expect(state not in {"Unknown", "Quiesced"}, f"{key} is a delivery's, and waits for a human")
+
+    def _has_left_process(self, key: Key) -> bool:
+        work = self._rows._world.work_of(key)
+        return work is not None and work.behaviour.leaves_process and (work.alive, work.exit_code) == (False, 0)
 
     def _check_exit(self, key: Key) -> None:
         """Check that an exit finishes only idempotent work under `prove`, which never launched or no longer runs."""

@@ -12,7 +12,7 @@ from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.disk_space import unlimited_space
-from fencepost.worker.protocol import Claim
+from fencepost.worker.protocol import Claim, CommandTarget
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.recording import History
 from tests.explore.simulate.adoption.kubernetes import ELSEWHERE, Kubernetes
@@ -130,7 +130,8 @@ class World:
             lasts_s = Random(binding.run_id).choices((0.001, 0.03, 0.3), (58, 40, 2))[0]
             return Behaviour(submit_s=0.0, lasts_s=lasts_s, dies_with_worker=True)
         what = f"{self.plan.seed} {claim.schedule} {binding.occurrence.partition('/')[0]} {binding.attempt}"
-        return draw_behaviour(Random(what), wild=self.plan.wild)
+        leftovers = self.plan.bank and isinstance(claim.target, CommandTarget) and not binding.is_notification
+        return draw_behaviour(Random(what), wild=self.plan.wild, leftovers=leftovers)
 
     def scope_of(self, name: str) -> frozenset[str] | None:
         """Return the namespaces that a credential is bound to; None for all."""

@@ -208,6 +208,17 @@ def test_tasks_run_in_the_callers_thread_inside_their_hooks_and_failures_are_log
     assert [each.exc_info[0] for each in caplog.records if each.levelname == "ERROR"] == [ConnectionError]
 
 
+def test_a_hook_that_fails_to_commit_interrupts_the_run(client, shop):
+    @fencepost.around_task
+    @contextmanager
+    def transaction(_):
+        yield
+        raise ConnectionError("the commit failed")
+
+    job = client.submit(call(shop.charge, 1), namespace="shop", id="a", retry={"attempts": 3}).wait()
+    assert (job.state, job.reason, job.reported_result) == ("Quiesced", "interrupted", "succeeded")
+
+
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, pytest.fail.Exception])
 def test_an_interruption_reaches_the_test_and_leaves_the_client_usable(client, kind):
     @fencepost.task("stop")

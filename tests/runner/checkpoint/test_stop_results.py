@@ -132,6 +132,26 @@ def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_keeps_the_
     assert scenario.rerun().reason == "has_succeeded"
 
 
+@pytest.mark.parametrize(
+    ("stop_cause", "idempotent", "state"),
+    [
+        ("hook", None, "Quiesced"),
+        ("hook", True, "Pending"),
+        ("background", None, "Quiesced"),
+        ("background", True, "Quiesced"),
+    ],
+)
+def test_unfinished_work_is_retried_only_if_it_is_idempotent_and_a_hook_failed(stop_cause, idempotent, state):
+    scenario = Scenario(**({} if idempotent is None else {"idempotent": idempotent})).end(Ending.UNFINISHED, None)
+    assert (
+        scenario.report(lambda each: replace(each, stop_cause=stop_cause) if isinstance(each, Quiet) else each)[0]
+        == state
+    )
+    if state == "Quiesced":
+        assert scenario.rerun().reason == "has_succeeded"
+        assert (scenario.rerun(succeeded=True).kind, scenario.status[0]) == ("done", "Pending")
+
+
 def test_an_interruption_resolves_an_attempt_whose_worker_was_out_of_contact():
     scenario = Scenario().end(SAW_STOP, TIMEOUT)
     scenario.driver.lose(scenario.run_id)

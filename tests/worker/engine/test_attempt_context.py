@@ -118,6 +118,34 @@ def test_a_backend_of_django_tasks_is_reported_only_if_attempts_change_it(backen
     assert (done.stdout.strip(), "all attempts share" in done.stderr) == (str(changes), changes), done.stderr
 
 
+DJANGO_CLEANUP_FAILS = """
+import django, fencepost, fencepost.testing
+from django import db
+from django.conf import settings
+
+settings.configure(INSTALLED_APPS=["fencepost.django"])
+django.setup()
+type(db.connections).close_all = lambda _: 1 / 0
+
+@fencepost.task("plain")
+def plain(): ...
+
+@fencepost.task("awaited")
+async def awaited(): ...
+
+for name in ("plain", "awaited"):
+    print(fencepost.testing.Client().submit(name, namespace="shop", id=name).wait().state)
+"""
+
+
+@pytest.mark.host
+@pytest.mark.gate
+def test_an_error_in_closing_djangos_connections_is_only_logged():
+    argv = [sys.executable, "-c", DJANGO_CLEANUP_FAILS]
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False, timeout=200)
+    assert (done.stdout.split(), done.stderr.count("ZeroDivisionError")) == (["Succeeded"] * 2, 2), done.stderr
+
+
 @pytest.mark.parametrize("is_pydantics", [True, False])
 def test_the_cache_of_pydantics_generic_models_causes_no_warning(caplog, monkeypatch, is_pydantics):
     """pydantic 2.12 defines this variable, and 2.14 has a plain dictionary in its place."""

@@ -266,12 +266,11 @@ async def test_an_expired_capability_starts_nothing(folder: Path) -> None:
     assert not (folder / "started").exists()
 
 
-async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> None:
-    """The command has succeeded, and what it left resists: the stop only meets that."""
+async def test_a_stop_ends_the_wait_for_background_processes(folder: Path) -> None:
     so_far, go = fifo(folder), folder / "go"
     os.mkfifo(go)
     deaf = f'trap "" TERM; echo $$ > {so_far}; while :; do sleep 0.1; done'
-    limits = Limits(leftover_grace_s=5.0, drain_s=0.2)
+    limits = Limits(leftover_grace_s=0.2, drain_s=0.2, leftover_wait_s=3600)
     work = await start(folder, "sh", "-c", f"sh -c '{deaf}' & read go < {go}", limits=limits)
     left = await read_process_from(so_far)
     (record,) = [read_record(path) for path in (folder / "keepers").iterdir()]
@@ -282,8 +281,16 @@ async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> 
     assert is_alive(left)
     work.stop()
     outcome = await end_of(work)
-    assert (outcome.succeeded, outcome.exit_code, outcome.before_stop) == (True, 0, True)
+    assert (outcome.is_interrupted, outcome.result, outcome.stop_cause) == (True, "succeeded", "background")
     assert live_processes(folder) == []
+
+
+@pytest.mark.parametrize("is_notification", [False, True])
+async def test_the_next_incarnation_reports_a_killed_background_process(folder: Path, *, is_notification: bool) -> None:
+    await killed_worker(folder, "sleep 600 &")
+    outcome = await end_of(engine(folder).reattach(WorkRef(folder.name, 1, None, is_notification=is_notification)))
+    assert (outcome.succeeded, outcome.is_interrupted) == (is_notification, not is_notification)
+    assert "sleep (pid " in outcome.evidence
 
 
 async def test_an_exit_wins_when_the_keeper_sees_it_together_with_the_stop(folder: Path) -> None:

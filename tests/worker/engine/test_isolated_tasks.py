@@ -358,6 +358,17 @@ async def test_a_task_sees_no_cancellation_before_its_keeper_has_recorded_it(fol
     assert (await work.observe()).succeeded
 
 
+@pytest.mark.parametrize("how", ["popen", "shell", "both", "detached"])
+async def test_a_killed_subprocess_interrupts_the_task_unless_it_was_detached(folder, how):
+    outcome = await run(folder, "leaves", how=how)
+    if how == "detached":
+        assert (outcome.succeeded, outcome.evidence) == (True, "")
+    else:
+        assert (outcome.is_interrupted, outcome.result, outcome.stop_cause) == (True, "succeeded", "background")
+        assert outcome.evidence.startswith("killed 1 background process(es) still running when the job exited: sleep")
+    assert commands.live_processes(folder) == []
+
+
 @pytest.mark.parametrize(
     ("how", "age_s", "reason"),
     [

@@ -42,7 +42,7 @@ DEAF = "setsid env -i sh -c 'trap \"\" TERM HUP; echo $$ > {so_far}; while :; do
 HEIRS = "setsid env -i sh -c 'trap \"\" TERM; echo $$ > {so_far}; live() {{ sleep 0.01; live & exit; }}; live' >/dev/null 2>&1 &"
 """As the first, and it is forever replaced by a child of its own."""
 ESCAPES = pytest.mark.parametrize("escape", [SESSION, DAEMON, DEAF, HEIRS], ids=["session", "daemon", "deaf", "heirs"])
-SHORT = Limits(stop_grace_s=0.2, leftover_grace_s=0.2, drain_s=0.2)
+SHORT = Limits(stop_grace_s=0.2, leftover_grace_s=0.2, drain_s=0.2, leftover_wait_s=0.2)
 
 
 async def end_of(work: CommandWork) -> Outcome:
@@ -89,7 +89,7 @@ async def test_c50_an_escaped_process_is_killed_when_its_command_exits(folder: P
     escaped = await read_process_from(so_far)
     await asyncio.to_thread(go.write_text, "go\n")
     outcome = await end_of(work)
-    assert outcome.succeeded
+    assert outcome.is_interrupted
     assert "background process(es)" in outcome.evidence
     assert not is_alive(escaped)
     assert live_processes(folder) == []
@@ -118,7 +118,7 @@ async def test_concurrent_attempts_never_kill_each_others_processes(folder: Path
 
 async def test_a_child_of_the_worker_itself_is_left_alone(folder: Path) -> None:
     own = spawn_unrelated("sleep", "1000")
-    await shell(folder, "sleep 300 & exit 0")
+    await shell(folder, "sleep 300 & exit 0", limits=SHORT)
     assert own.poll() is None
     own.kill()
     own.wait()
@@ -221,8 +221,8 @@ async def test_a_stop_leaves_time_to_clean_up(folder: Path) -> None:
 
 
 async def test_c52a_a_grandchild_that_holds_stdout_does_not_hang_it(folder: Path) -> None:
-    outcome = await shell(folder, "sleep 300 & echo hi; exit 0")
-    assert outcome.succeeded
+    outcome = await shell(folder, "sleep 300 & echo hi; exit 0", limits=SHORT)
+    assert outcome.is_interrupted
     assert output(folder).read_text() == "hi\n"
     assert "killed 1 background process(es)" in outcome.evidence
     assert output(folder, "err").read_text() == f"fencepost: {outcome.evidence}\n"
@@ -238,7 +238,7 @@ async def test_the_helpers_of_multiprocessing_are_not_reported_as_leftovers(fold
         f"{'child.join()' if is_joined else 'os._exit(0)'}"
     )
     outcome = await end_of(await start(folder, sys.executable, "-c", program))
-    assert outcome.succeeded
+    assert outcome.succeeded is is_joined
     assert outcome.evidence.partition(" background")[0] == ("" if is_joined else "killed 1")
     assert live_processes(folder) == []
 

@@ -10,6 +10,7 @@ from contextvars import copy_context
 from dataclasses import replace
 from datetime import UTC, datetime
 from decimal import Decimal
+from types import SimpleNamespace
 from unittest.mock import patch
 from uuid import UUID
 
@@ -34,6 +35,14 @@ def _uncaptured_tracebacks():
     """Keep logged surrogates out of pytest's reports, which pytest-xdist could not serialize."""
     with patch.object(task_log.task_logger(), "filters", new=[lambda _: False]):
         yield
+
+
+@pytest.fixture
+def logged():
+    """The records of the tasks' logger, which still reach no handler."""
+    records = []
+    with patch.object(task_log.task_logger(), "filters", new=[records.append]):
+        yield records
 
 
 class Unruly(Exception):
@@ -191,15 +200,54 @@ async def test_a_hook_cannot_suppress_a_failure(tmp_path, as_task):
     assert (await outcome_of(tmp_path, as_task(lambda: 1 / 0))).reason == "raised"
 
 
-async def test_failed_cleanup_does_not_fail_finished_work(tmp_path, as_task):
+async def test_a_failed_commit_interrupts_a_task_that_succeeded(tmp_path, as_task, logged):
+    seen = []
+
     @around_task
     @contextmanager
-    def close(_):
+    def outer(_):
+        try:
+            yield
+        except OSError as fault:
+            seen.append(str(fault))
+            raise
+
+    @around_task
+    @contextmanager
+    def commit(_):
         yield
         raise OSError("closed")
 
     outcome = await outcome_of(tmp_path, as_task(lambda: 1))
-    assert (outcome.succeeded, outcome.evidence) == (True, "returned 1; a hook failed after the task: OSError: closed")
+    assert (outcome.is_interrupted, outcome.result, outcome.stop_cause) == (True, "succeeded", "hook")
+    assert outcome.evidence == "returned 1; a hook failed after the task: OSError: closed"
+    assert seen == ["closed"]
+    assert [each.exc_info[0] for each in logged] == [OSError]
+
+
+async def test_a_failed_rollback_keeps_the_tasks_own_failure(tmp_path, as_task):
+    @around_task
+    @contextmanager
+    def roll_back(_):
+        try:
+            yield
+        finally:
+            raise OSError("closed")
+
+    outcome = await outcome_of(tmp_path, as_task(lambda: 1 / 0))
+    assert (outcome.reason, outcome.result) == ("raised", "failed")
+    assert outcome.evidence.endswith("division by zero; a hook failed after the task: OSError: closed")
+
+
+async def test_an_error_in_fenceposts_own_cleanup_is_only_logged(tmp_path, as_task, monkeypatch, logged):
+    @contextmanager
+    def isolation_scope():
+        yield
+        raise OSError("closed")
+
+    monkeypatch.setitem(sys.modules, "sentry_sdk", SimpleNamespace(isolation_scope=isolation_scope))
+    assert (await outcome_of(tmp_path, as_task(lambda: 1))).succeeded
+    assert [each.exc_info[0] for each in logged] == [OSError]
 
 
 async def test_a_hook_that_fails_on_entry_skips_the_task_and_unwinds(tmp_path, as_task):
