@@ -7078,6 +7078,21 @@ components:
         run_id:
           description: the latest of them.
           type: string
+    ForgottenIdsForm:
+      description: A namespace that has forgotten job IDs early. The jobs that were removed up to `removed_until`
+        can run again.
+      type: object
+      required:
+      - namespace
+      - removed_until
+      - limit
+      properties:
+        namespace:
+          type: string
+        removed_until:
+          type: string
+        limit:
+          type: integer
     FreezeForm:
       description: 'The active freeze: start time, principal and reason (null if none was given).'
       type: object
@@ -7412,7 +7427,8 @@ components:
             max_ms: 300000
             on_exit_codes: null
         retention_s:
-          description: how long the finished job is kept and its `id` is deduplicated.
+          description: how long the finished job is kept and its `id` finds it. After that, the `id` of a job that
+            launched is refused for 400 days, unless this is under 7 days or the job is idempotent.
           type: integer
           default: 604800
         on_unknown:
@@ -11155,6 +11171,7 @@ components:
       - unknown_required
       - unpaged_namespaces
       - quotas
+      - forgotten_ids
       - notifies_conditions
       - checked_at
       - conditions
@@ -11444,6 +11461,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/QuotaForm'
+        forgotten_ids:
+          description: namespaces that have forgotten the IDs of removed jobs early; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/ForgottenIdsForm'
         notifies_conditions:
           description: whether a rule for all namespaces subscribes to `condition`; null for a namespace-restricted
             caller, or if the cluster version lacks that event.

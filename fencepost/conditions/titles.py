@@ -16,6 +16,7 @@ TITLES: Final = {
     "disk_not_accepted": "a replacement voter that is not accepted",
     "endpoint": "failing webhook deliveries",
     "frozen": "a frozen cluster",
+    "job_ids_forgotten": "forgotten job IDs",
     "jobs_failed": "failed jobs",
     "jobs_interrupted": "interrupted jobs",
     "killed_processes": "killed background processes of a required command",

@@ -255,6 +255,26 @@ def _quota(status: StatusForm) -> Iterator[Finding]:
 
 
 @catalog.define(
+    "job_ids_forgotten",
+    "info",
+    subject="",
+    cause="A namespace has forgotten the IDs of its oldest removed jobs before their 400 days, so those jobs can run again.",
+    next_step=(
+        "Move jobs whose IDs need no protection to another namespace, or give them a `retention` under 7 days."
+        f" See {cite('docs/reference/jobs.md')}."
+    ),
+    notify_after_s=None,
+)
+def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
+    for each in status.forgotten_ids:
+        cause = (
+            f"Namespace {each.namespace} reached its limit of {each.limit:,} remembered job IDs."
+            f" A job that was removed by {each.removed_until} runs again if it is submitted again."
+        )
+        yield Finding(cause, namespace=each.namespace)
+
+
+@catalog.define(
     "calendar_ending",
     "warning",
     subject="calendar",

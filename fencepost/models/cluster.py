@@ -11,6 +11,7 @@ from fencepost.models.conditions import (
     ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
+    ForgottenIdsForm,
     KilledProcessesForm,
     LeftoverWorkForm,
     PastTimeoutForm,
@@ -374,6 +375,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
+        forgotten_ids: namespaces that have forgotten the IDs of removed jobs early; long lists are truncated.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
             namespace-restricted caller, or if the cluster version lacks that event.
         checked_at: the later of `now` and this voter's clock. Unlike `now`, it advances while the cluster is idle.
@@ -440,6 +442,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     unknown_required: list[UnknownGroupForm] = []
     unpaged_namespaces: list[str] = []
     quotas: list[QuotaForm] = []
+    forgotten_ids: list[ForgottenIdsForm] = []
     notifies_conditions: bool | None = None
     checked_at: str | None = None
     conditions: list[ConditionForm] = []

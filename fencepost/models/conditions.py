@@ -301,6 +301,14 @@ class QuotaForm(Struct, frozen=True):
     limit: int
 
 
+class ForgottenIdsForm(Struct, frozen=True):
+    """A namespace that has forgotten job IDs early. The jobs that were removed up to `removed_until` can run again."""
+
+    namespace: str
+    removed_until: str
+    limit: int
+
+
 class CalendarEndForm(Struct, frozen=True):
     """The last date of a calendar, and how many enabled schedules that exclude it continue after that date."""
 

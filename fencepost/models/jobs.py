@@ -18,6 +18,8 @@ MAX_SUBMITTED: Final = 200
 DEFAULT_JOB_RETENTION_S: Final = 7 * 86_400
 ALL_JOBS: Final = "*/job:*"
 """Stands for every one-off job among the schedules that a list of runs excludes."""
+ID_USED: Final = "job_id_used"
+"""The code of a submission that has the ID of a removed job."""
 BASE64_NOT_DECODED: Final = "base64_not_decoded"
 """The code of a submission that is refused because of the `base64_args` of its call or query."""
 
@@ -68,7 +70,8 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
         delay_ms: time from the commit until the job is due.
         deadline_s: how long after its due time a task may start or a webhook is retried; null for no limit.
         on_unknown: as in a schedule; null for `hold`, or for `prove` if it is idempotent. Not valid for webhooks.
-        retention_s: how long the finished job is kept and its `id` is deduplicated.
+        retention_s: how long the finished job is kept and its `id` finds it. After that, the `id` of a job that launched
+            is refused for 400 days, unless this is under 7 days or the job is idempotent.
         required: if the job ends without success, it stays outstanding until it succeeds or is resolved.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
             If false, only a failure that asks for it is retried. Not valid for webhooks.

@@ -67,10 +67,13 @@ class Terminal:
             return [*(fencepost_on_reserved_ports() if words[0] == "dev" else FENCEPOST), *words]
         return [sys.executable, *([] if program == "python" else ["-m", program]), *words]
 
+    def call(self, line, stdin="", timeout_s=HANG_S):
+        options = {"capture_output": True, "text": True, "timeout": timeout_s, "input": stdin}
+        return subprocess.run(self._argv(line), cwd=self.folder, env=self.env, check=False, **options)
+
     def run(self, line, exit_code=0, stdin="", timeout_s=HANG_S):
         """Check a command's exit code, and return its standard output."""
-        options = {"capture_output": True, "text": True, "timeout": timeout_s, "input": stdin}
-        done = subprocess.run(self._argv(line), cwd=self.folder, env=self.env, check=False, **options)
+        done = self.call(line, stdin, timeout_s)
         assert done.returncode == exit_code, f"{line}: exit code {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout
 

@@ -13,6 +13,11 @@ from tests.upgrades.shipped import BUILDS, Shipped, Terminal, build_named
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
 TEST_COUNT = 72
+REUSE_A_REMOVED_JOBS_ID = [
+    "BankTests.test_a_payment_by_hand_is_not_repeated_if_no_sweep_saw_the_decision",
+    "BankTests.test_repeated_requests_pay_once_even_after_retention",
+]
+"""These submissions are now refused with `job_id_used`. The changelog has the step."""
 
 
 @pytest.fixture(params=BUILDS)
@@ -21,8 +26,12 @@ def terminal(request, tmp_path):
     return Terminal(tmp_path / "project", build_named(request.param))
 
 
-def test_its_own_tests_pass(terminal):
-    assert f"Found {TEST_COUNT} test" in terminal.run("python -W error manage.py test", timeout_s=5 * HANG_S)
+def test_its_own_tests_pass_except_for_intended_breaks(terminal, request):
+    done = terminal.call("python -W error manage.py test", timeout_s=5 * HANG_S)
+    assert f"Ran {TEST_COUNT} tests" in done.stderr
+    broken = re.findall(r"(?m)^(?:ERROR|FAIL): \w+ \(billing\.tests\.(\S+)\)", done.stderr)
+    is_current = request.node.callspec.params["terminal"] == "current"
+    assert sorted(broken) == (REUSE_A_REMOVED_JOBS_ID if is_current else []), done.stderr
 
 
 def test_the_walkthrough_pays_each_customer_once(terminal):

@@ -3,8 +3,13 @@
 Release 0.11.0 runs them too, so they use only what it had.
 """
 
+from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.worker.protocol import Interruption, Quiet
+from tests.support.checkpoint import owned_checkpoint
+from tests.support.jobs import submit
 from tests.upgrades.scenario_steps import launch, pending_run
+
+WEEK_S = 7 * 86_400
 
 
 def interrupt_idempotent_work(stop_cause):
@@ -14,7 +19,19 @@ def interrupt_idempotent_work(stop_cause):
     launch(driver, run_id)
 
 
+def id_of_a_removed_job_is_submitted_again():
+    driver = owned_checkpoint()
+    run_id = submit(driver, retention_s=WEEK_S).detail["run_id"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    driver.finish(run_id)
+    driver.now_ms += 2 * WEEK_S * 1_000
+    driver.do(PruneJobs(driver.now_ms, 1))
+    submit(driver, retention_s=WEEK_S)
+
+
 SCENARIOS = {
+    id_of_a_removed_job_is_submitted_again: [()],
     interrupt_idempotent_work: [("background",), ("hook",)],
 }
 """Each scenario, with the arguments of each of its logs: `{scenario: [(), ...]}`."""

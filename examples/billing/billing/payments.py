@@ -16,6 +16,8 @@ from billing.provider import KEY_LIFETIME, Answer
 
 RETENTION = timedelta(days=7)
 """How long Fencepost keeps a job after it has succeeded, or was resolved or cancelled."""
+REUSE_RETENTION = timedelta(days=7, seconds=-1)
+"""A submission with a retention under 7 days may reuse the ID of a removed job."""
 CLOCK_MARGIN = timedelta(hours=1)
 MAX_WAIT_S = 300
 RECORD_WITHIN_S = 60

@@ -156,7 +156,13 @@ def submit(rows: Iterable[Payment | Report], timeout_s: float = 30) -> dict[str,
             calls[row.reference] = fencepost.call(pay_by_card, row.reference)
         else:
             calls[row.reference] = fencepost.call(pay_by_bank, row.reference)
-    return client(timeout_s).submit_many(calls, namespace=NAMESPACE, retention=payments.RETENTION)
+    try:
+        return client(timeout_s).submit_many(calls, namespace=NAMESPACE, retention=payments.RETENTION)
+    except fencepost.BatchError as batch:
+        if not any(getattr(error, "code", None) == "job_id_used" for error in batch.errors.values()):
+            raise
+    # A row has outlived its job. The new one pays nothing twice, and gives a person something to settle.
+    return client(timeout_s).submit_many(calls, namespace=NAMESPACE, retention=payments.REUSE_RETENTION)
 
 
 def submit_on_commit(row: Payment | Report) -> None:

@@ -6,7 +6,7 @@ from sqlalchemy import select, update
 
 import fencepost
 from subscriptions import models
-from subscriptions.charges import RETENTION, charge_with_key, charge_without_key
+from subscriptions.charges import RETENTION, REUSE_RETENTION, charge_with_key, charge_without_key
 from subscriptions.models import OPEN, Renewal, Session, State, close_renewal, lock_renewal
 
 NAMESPACE = "subscriptions"
@@ -29,7 +29,13 @@ async def submit(client: fencepost.AsyncClient, rows: list[Renewal]) -> dict[str
     for row in rows:
         task = charge_with_key if row.has_keys else charge_without_key
         calls[row.job_id] = fencepost.call(task, row.reference, row.job_number)
-    return await client.submit_many(calls, namespace=NAMESPACE, retention=RETENTION)
+    try:
+        return await client.submit_many(calls, namespace=NAMESPACE, retention=RETENTION)
+    except fencepost.BatchError as batch:
+        if not any(getattr(error, "code", None) == "job_id_used" for error in batch.errors.values()):
+            raise
+    # A row has outlived its job. The new one refuses to charge, and gives a person something to settle.
+    return await client.submit_many(calls, namespace=NAMESPACE, retention=REUSE_RETENTION)
 
 
 async def submit_after_commit(client: fencepost.AsyncClient, row: Renewal) -> None:

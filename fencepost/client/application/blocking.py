@@ -136,7 +136,8 @@ class Client(BaseClient[ConnectionPool]):
             retry_on: retry only after these exceptions.
             on_unknown: as in a schedule. A job is not retried while it is Unknown.
             pool: the worker pool; by default `default`.
-            retention: how long the finished job is kept and its `id` deduplicated; by default 7 days.
+            retention: how long the finished job is kept and its `id` finds it; by default 7 days. After that, the `id`
+                of a job that launched raises `Conflict` for 400 days, unless this is shorter or the job is idempotent.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's.
             required_within: a required job that is unfinished this long after its due time is late; by default 24 hours.
             idempotent: whether a repeat is harmless; by default as the task declares.

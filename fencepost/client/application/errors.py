@@ -39,7 +39,7 @@ class NotFound(Refused):
 
 
 class Conflict(Refused):
-    """The request conflicts with the current state, such as a job ID in use with other arguments."""
+    """The request conflicts with the current state, such as a job ID in use with other arguments, or a removed job's."""
 
 
 class QuotaExceeded(Conflict):

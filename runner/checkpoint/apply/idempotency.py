@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Refuse, ReserveKey
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
-from fencepost.runner.checkpoint.tables import events, queries, removed_jobs
+from fencepost.runner.checkpoint.tables import events, queries, removed_jobs, used_ids
 from fencepost.runner.checkpoint.tables.insert_buffer import ResultRow
 from fencepost.runner.checkpoint.tables.result_keys import idempotency_key_of, result_keys
 from fencepost.runner.checkpoint.tables.transaction import Commit, Handlers
@@ -86,8 +86,9 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     """Delete up to `op.limit` expired results of operation keys, oldest first, and report how many.
 
     This advances `head.forgotten_ms`, so that these keys and older unknown ones are refused from then on.
-    Expired audit events use what remains of the limit, and are counted too. Rows of `removed_jobs` have a limit of
-    their own, because about as many expire as results. The larger count is reported, so that either backlog shows.
+    Expired audit events use what remains of the limit, and are counted too. `removed_jobs` and `used_ids` each have a
+    limit of their own, because about as many rows expire as results. The largest count is reported, so that any
+    backlog shows.
     """
     before_ms = min(op.before_ms, commit.now_ms - RESULT_RETENTION_MS)
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
@@ -98,11 +99,12 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
         commit.mark_changed(f"operation:{key}")
     after_ms = max((key_time_ms(key, default_ms=-1) + 1 for key in keys), default=0)
     commit.head = replace(commit.head, forgotten_ms=max(commit.head.forgotten_ms, after_ms))
-    count = len(rows)
+    count, id_count = len(rows), 0
     if op.events is True:
         count += events.delete_expired(commit.tables, commit.now_ms, max(op.limit - count, 0))
+        id_count = used_ids.delete_expired(commit.tables, commit.now_ms, max(op.limit, 0))
     job_count = removed_jobs.prune(commit.tables, commit.head.forgotten_ms, max(op.limit, 0))
-    return OpResult("done", detail={"forgotten": max(count, job_count)})
+    return OpResult("done", detail={"forgotten": max(count, job_count, id_count)})
 
 
 def _refuse(_: Commit, op: Refuse) -> OpResult:

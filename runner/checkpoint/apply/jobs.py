@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.models.jobs import SCHEDULED
+from fencepost.models.jobs import ID_USED, SCHEDULED
 from fencepost.runner.checkpoint.apply import cancel, endpoints, prune
 from fencepost.runner.checkpoint.apply.deadlines import track_job
 from fencepost.runner.checkpoint.apply.expired import ExpiredRun
@@ -32,6 +32,8 @@ from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.outstanding import KEPT
+from fencepost.runner.checkpoint.states.repeats import may_have_started
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import (
     deliveries,
@@ -42,6 +44,7 @@ from fencepost.runner.checkpoint.tables import (
     removed_jobs,
     routine_events,
     time_jumps,
+    used_ids,
 )
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.insert_buffer import JobRow
@@ -60,6 +63,7 @@ MAX_KEY_LEAD_MS: Final = 2 * 3_600_000
 
 A client's clock may be an hour ahead, and an idle owner advances cluster time only once an hour.
 """
+MIN_PROTECTED_RETENTION_S: Final = 7 * 86_400
 OUTCOME_UNKNOWN: Final = "job_outcome_unknown"
 NO_SUCH_JOB: Final = "no_such_job"
 
@@ -78,12 +82,13 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 def submit(commit: Commit, op: SubmitJob) -> OpResult:
     """Store and audit a new job, with its run if it has no delay; or return the job that already has its ID.
 
-    An invalid or over-quota job is refused, as is an ID in use with another target. A freeze delays the run.
+    An invalid or over-quota job is refused, as is an ID that is in use with another target or that a removed job has
+    used. A freeze delays the run.
     """
     if _may_have_found_removed_job(commit, op):
         return answer_stale_submission(commit, op)
-    if (duplicate := _find_duplicate(commit, op.spec)) is not None:
-        return duplicate
+    if (repeat := _find_duplicate(commit, op.spec) or _refuse_used_id(commit, op.spec)) is not None:
+        return repeat
     trigger = op.spec.trigger if op.delay_ms is None else At((commit.now_ms + op.delay_ms,))
     target = target_bytes(op.spec.target)
     if (reason := _refusal_reason(commit, op.spec, trigger, len(target))) is not None:
@@ -352,6 +357,7 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
         check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if from_ms is None else from_ms + retention_ms
         if from_ms is not None and check_ms <= before_ms:
             _remember_removal(commit, job, from_ms)
+            _remember_id(commit, job, run)
             _delete_job(commit, job)
             deleted += 1
         else:
@@ -382,6 +388,44 @@ def _remember_removal(commit: Commit, job: Job, retained_from_ms: int) -> None:
     last_found_ms = max(retained_from_ms, time_jumps.latest_rewound_ms(commit.cache.db, commit.now_ms))
     keys_before_ms = min(last_found_ms + MAX_KEY_LEAD_MS, commit.now_ms)
     removed_jobs.record(commit.cache.db, job.spec, keys_before_ms)
+
+
+def _remember_id(commit: Commit, job: Job, run: Run | None) -> None:
+    """Keep the ID of a job that is being removed, if a new job with that ID could repeat its effect."""
+    if not commit.has(Feature.USED_JOB_IDS) or run is None:
+        return
+    # The run's setting includes a task's own `false`, which overrules the submission.
+    if not _is_protected_by_id(job.spec, idempotent=run.idempotent is True):
+        return
+    if _may_have_been_done(commit, run):
+        assert run.ended_ms is not None, "only a finished job is removed"
+        used_ids.record(commit.cache.db, job.spec, ended_ms=run.ended_ms, now_ms=commit.now_ms)
+
+
+def _is_protected_by_id(spec: ScheduleSpec, *, idempotent: bool) -> bool:
+    """Return whether a job leaves a row in `used_ids`, and is refused by one. A short retention frees an ID early."""
+    return not idempotent and spec.retention_s >= MIN_PROTECTED_RETENTION_S
+
+
+def _may_have_been_done(commit: Commit, run: Run) -> bool:
+    """Return whether a finished run launched, or a person stated that its work was done in another way."""
+    if run.state is RunState.SUCCEEDED or is_done(run):
+        return True
+    if deliveries.may_have_been_delivered(commit.tables, run):
+        return True  # a restore may have lost its attempts
+    return any(map(may_have_started, commit.cache.attempts(run.run_id)))
+
+
+def _refuse_used_id(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
+    """Refuse the ID of a removed job. Its arguments are gone, so this may be either a repeat or new work."""
+    if spec.full_name in commit.cache.unused.names:
+        return None
+    if not _is_protected_by_id(spec, idempotent=spec.idempotent is True):
+        return None
+    finished_ms = used_ids.finished_ms(commit.cache.db, spec)
+    if finished_ms is None:
+        return None
+    return OpResult("refused", ID_USED, detail={"finished_at": format_timestamp(finished_ms)})
 
 
 def _delete_job(commit: Commit, job: Job) -> None:

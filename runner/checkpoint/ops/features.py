@@ -202,3 +202,5 @@ class Feature(Enum):
     """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""
     UNRETRIED_LEFTOVERS = 12
     """An attempt that was interrupted because its background processes were killed is not retried, even if idempotent."""
+    USED_JOB_IDS = 12
+    """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""

@@ -315,7 +315,7 @@ class ForgetOperations(Struct, frozen=True, tag="forget_operations"):
     """Prune up to `limit` expired results of idempotency keys, oldest first.
 
     Attributes:
-        events: expired audit events are deleted too, within the same limit.
+        events: expired audit events are deleted too, within the same limit, as are expired rows of `used_ids`.
     """
 
     before_ms: int

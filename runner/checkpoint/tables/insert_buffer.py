@@ -61,6 +61,7 @@ _IN_USE: Final = """
         OR EXISTS (SELECT 1 FROM operations WHERE key = submitted.other_key)
         OR EXISTS (SELECT 1 FROM schedules WHERE namespace = submitted.namespace AND name = submitted.name)
         OR EXISTS (SELECT 1 FROM removed_jobs WHERE namespace = submitted.namespace AND name = submitted.name)
+        OR EXISTS (SELECT 1 FROM used_ids WHERE namespace = submitted.namespace AND name = submitted.name)
         OR EXISTS (SELECT 1 FROM schedules WHERE schedule_id = submitted.schedule_id)"""
 
 

@@ -118,6 +118,13 @@ CREATE TABLE removed_jobs (
     namespace TEXT NOT NULL, name TEXT NOT NULL, keys_before_ms INTEGER NOT NULL, PRIMARY KEY (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
+# See `used_ids.py`.
+_USED_IDS: Final = """
+CREATE TABLE used_ids (
+    namespace TEXT NOT NULL, name TEXT NOT NULL, finished_ms INTEGER NOT NULL, removed_ms INTEGER NOT NULL,
+    PRIMARY KEY (namespace, name)
+) STRICT, WITHOUT ROWID"""
+
 # See `payloads.py`.
 _PAYLOADS: Final = """
 CREATE TABLE payloads (
@@ -449,9 +456,11 @@ CREATE TABLE tallies (
 ) STRICT, WITHOUT ROWID"""
 
 # Quota usage per namespace: live definitions, and bytes including tombstones. One-off jobs are counted separately.
+# `used_ids.py` explains the last two columns.
 _STORED: Final = """
 CREATE TABLE stored (
-    namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL, jobs INTEGER, job_bytes INTEGER
+    namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL, jobs INTEGER, job_bytes INTEGER,
+    used_ids INTEGER, forgotten_ids_ms INTEGER
 ) STRICT, WITHOUT ROWID"""
 _INDEXES: Final = (
     "CREATE UNIQUE INDEX runs_triggered ON runs (schedule_id, trigger_id) WHERE trigger_id IS NOT NULL",
@@ -549,6 +558,7 @@ _INDEXES: Final = (
     f"CREATE INDEX period_records_of_schedule ON period_records (schedule_id, until_ms) WHERE {REVOCABLE}",
     f"CREATE INDEX period_records_to_check ON period_records (check_ms) WHERE {AWAITS_SKIP}",
     "CREATE INDEX removed_jobs_by_time ON removed_jobs (keys_before_ms)",
+    "CREATE INDEX used_ids_by_age ON used_ids (namespace, removed_ms)",
     "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
@@ -609,6 +619,7 @@ STATEMENTS: Final = (
     _OUTSTANDING_TOTALS,
     _JOB_DEADLINES,
     _REMOVED_JOBS,
+    _USED_IDS,
     _PERIOD_RECORDS,
     *_INDEXES,
     *TRIGGERS,

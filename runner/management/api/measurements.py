@@ -12,6 +12,7 @@ from fencepost.models.conditions import (
     ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
+    ForgottenIdsForm,
     LeftoverWorkForm,
     QuotaForm,
     SurveyForm,
@@ -24,7 +25,7 @@ from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import jobs, queries, resolved
+from fencepost.runner.checkpoint.tables import jobs, queries, resolved, used_ids
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -157,6 +158,12 @@ def quota_forms(db: sqlite3.Connection, limited: Mapping[str, JobQuota], princip
         for used, (unit, limit) in zip(usage, limits.items(), strict=True):
             if 2 * used >= limit > 0:
                 yield QuotaForm(namespace, unit, used, limit)
+
+
+def forgotten_id_forms(db: sqlite3.Connection, principal: Principal, now_ms: int) -> Iterator[ForgottenIdsForm]:
+    for namespace, removed_ms in used_ids.forgotten_early(db, now_ms):
+        if may_access(principal, namespace):
+            yield ForgottenIdsForm(namespace, format_timestamp(removed_ms), used_ids.MAX_PER_NAMESPACE)
 
 
 def survey_form(survey: Survey, principal: Principal) -> SurveyForm:

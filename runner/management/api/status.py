@@ -350,6 +350,8 @@ def with_conditions(
 ) -> StatusForm:
     """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
     now_ms = max(wall_ms, queries.head(db).now_ms)
+    cap = _ListCap(MAX_LISTED, {*form.truncated})
+    forgotten_ids = cap.first("forgotten_ids", measurements.forgotten_id_forms(db, principal, now_ms))
     form = replace(
         form,
         contradicted=list(measurements.contradicted_forms(db, principal, MAX_LISTED)),
@@ -357,6 +359,8 @@ def with_conditions(
         unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal, now_ms)),
         failing_workers=list(measurements.failing_worker_forms(failures, principal)),
         quotas=list(measurements.quota_forms(db, limited, principal)),
+        forgotten_ids=forgotten_ids,
+        truncated=sorted(cap.truncated),
         notifies_conditions=alerts.has_global_subscriber(db) if principal.namespaces is None else None,
         checked_at=format_timestamp(now_ms),
     )

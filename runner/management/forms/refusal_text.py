@@ -112,6 +112,11 @@ _ADVICE: Final = {
         "a job can only be postponed, and this time is before its due time",
         "give a later time, or cancel the job and submit it with another id",
     ),
+    "job_id_used": Advice(
+        "a job with this id has already finished, and is no longer retained",
+        "if this is the same work, check its effects instead of submitting it; give new work another id."
+        " A submission that is idempotent, or has a retention under 7 days, may reuse an id",
+    ),
     "job_outcome_unknown": Advice(
         "this request was first sent before a restore or over 7 days ago, so it may have created a job that ran and"
         " is no longer recorded",
@@ -303,6 +308,9 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
         advice = _ADVICE.get(reason, Advice(reason.replace("_", " ")))
         if "retry_after_s" in detail:  # time resolves it, so an override would only remove a safeguard
             advice = Advice(advice.summary, f"retry in {detail['retry_after_s']} s")
+        if reason == "job_id_used" and "finished_at" in detail:
+            summary = f"a job with this id finished at {detail['finished_at']}, and is no longer retained"
+            advice = advice._replace(summary=summary)
         if "retry_at" in detail:
             command = retry_now_command(detail["run_id"])
             advice = Advice(f"the run waits for a retry at {detail['retry_at']}", "to retry it now, run {}", command)

@@ -125,6 +125,21 @@ def test_a_key_that_found_a_job_does_not_create_it_after_its_removal(kind):
     assert len(result.oracle.launches()) == 1
 
 
+@pytest.mark.parametrize("kind", ["async", "webhook"])
+@pytest.mark.parametrize(("retention_s", "launches"), [(7 * 86_400, 1), (150, 2)])
+def test_the_id_of_a_removed_job_runs_again_only_with_a_short_retention(kind, retention_s, launches):
+    (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
+    job = submit.args[1] | {"kind": kind, "script": ["quick"], "delay_s": 33, "timeout_s": None}
+    reuse = job | {"token": job["token"] + 1, "retention_s": retention_s}
+    steps = [*sweep_then_removal(job, loses_reply=False), (260, "submit", "Swept", reuse, False)]
+    with logs_silenced():
+        result = run_plan(
+            Plan(0, "jobs", actions=tuple(Action(at_s, name, tuple(args)) for at_s, name, *args in steps))
+        )
+    assert result.violations == []
+    assert len(result.oracle.launches()) == launches
+
+
 def test_a_delivery_that_a_restore_interrupts_is_retried_after_a_minute_and_its_timeout():
     (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
     job = submit.args[1] | {"kind": "webhook", "script": ["accepts", "quick"]}

@@ -149,9 +149,9 @@ def test_skipping_idle_time_equals_a_turn_every_second():
     assert history(40) == history(1)
 
 
-def test_an_id_is_free_again_after_its_retention_even_months_later(client, seen):
+def test_an_idempotent_jobs_id_is_free_again_after_its_retention_even_months_later(client, seen):
     for _ in range(2):
-        job = client.submit("note", namespace="shop", id="a", key=fencepost.new_key())
+        job = client.submit("note", namespace="shop", id="a", key=fencepost.new_key(), idempotent=True)
         client.advance(timedelta(days=6))
         assert job.created
         assert not client.submit("note", namespace="shop", id="a").created

@@ -180,7 +180,7 @@ async def test_the_key_creates_no_job_after_the_removal_although_no_newer_key_ha
     assert await shop.get("/v1/jobs") == []
     retry = await shop.reply(job, key)
     assert (retry.get("code"), retry.get("certainty")) == ("job_outcome_unknown", "unknown")
-    assert await shop.submit(job) == "created"
+    assert await shop.submit(job) == ("created" if state == "scheduled" else "job_id_used")
 
 
 async def test_a_key_far_ahead_of_cluster_time_is_stored(shop):

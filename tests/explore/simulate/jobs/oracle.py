@@ -10,6 +10,8 @@ from tests.explore.simulate.jobs.execution import RETRY_LATER_S, STOP_WAIT_S, Ex
 from tests.explore.simulate.operations.timetable import seconds
 
 KEY_KEPT_S = 7 * 86_400
+PROTECTING_RETENTION_S = 7 * 86_400
+ID_KEPT_S = 400 * 86_400
 RACE_S = 1.5  # events this close may reach the worker in either order
 RESTART_S = 20  # from SIGTERM until the next process has polled
 OPEN_ATTEMPT = frozenset({"Claimed", "Admitted", "Accepted", "Cancelling", "Unknown"})
@@ -99,6 +101,7 @@ class Oracle:
         self._restored_s = self._stepped_s = 0
         self._created, self._reopened = set(), set()  # submissions and reruns, even if a restore has lost them
         self._found = set()  # submissions that were answered with an existing job
+        self._protected_ids = set()  # of jobs that may be remembered after their removal, even if a restore lost them
         self._left_s = []  # when the worker that can run every task began to shut down
 
     def launches(self):
@@ -125,8 +128,12 @@ class Oracle:
         if outcome == "job_outcome_unknown":
             is_doubtful = is_free or known.may_hide_another(token, first_try_s, self._restored_s)
             self.require(is_stale and is_doubtful, f"{job_id} is unknown without cause")
+        elif outcome == "job_id_used":
+            is_protected = job_id in self._protected_ids and asked["retention_s"] >= PROTECTING_RETENTION_S
+            self.require(is_free and is_protected, f"{job_id} was refused as used without cause")
         elif outcome == "created":
             self.require(is_free, f"{job_id} was forgotten too early")
+            self._check_reuse(job_id, known, asked)
             self.require(
                 (job_id, token, first_try_s) not in self._found, f"{job_id} was created by a key that found it"
             )
@@ -142,6 +149,15 @@ class Oracle:
             self.require(known is None or due_s in {None, known.due_s}, f"{job_id} changed its due time")
             is_lost = known and known.first_try_s < first_try_s and (job_id, token, first_try_s) in self._created
             self.require(not is_lost, f"{job_id} was lost, but its retry was answered with an older job")
+
+    def _check_reuse(self, job_id, removed, asked):
+        """Check that a new job does not take the ID of a removed one that ran, unless either has a short retention."""
+        if asked["retention_s"] < PROTECTING_RETENTION_S:
+            return
+        self._protected_ids.add(job_id)
+        if removed is not None and removed.retention_s >= PROTECTING_RETENTION_S:
+            has_run = any(self._now_s() < each.started_s + ID_KEPT_S for each in self._executions[removed.token])
+            self.require(not has_run, f"{job_id} has run, and was created again")
 
     def rescheduled(self, job_id, sent_s, due_s):
         job = self.jobs[job_id]

@@ -89,14 +89,15 @@ def _late_claims(random, tokens):
 
 
 def _sweeps(random, last_s, tokens):
-    """Some plans end with a job that is submitted again, and whose retention ends before that request is retried."""
+    """Some plans end with a job that is submitted again, and is removed before that request is retried and its ID reused."""
     if random.random() < 0.75:
         return []
     fault = random.choice(
         ([], [(3, "failover")], [(3, "backup"), (5, "restore", False)], [(5, "cancel", "Swept", False)])
     )
     steps = sweep_then_removal(_job(random, next(tokens), 33), loses_reply=random.random() < 0.3)
-    return [(last_s + after_s, *step) for after_s, *step in (*steps, *fault)]
+    reuse = _job(random, next(tokens), 0) | {"retention_s": random.choice((150, WEEK_S, WEEK_S))}
+    return [(last_s + after_s, *step) for after_s, *step in (*steps, *fault, (260, "submit", "Swept", reuse, False))]
 
 
 def sweep_then_removal(job, *, loses_reply):
