@@ -272,8 +272,9 @@ async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_mis
     if is_triggered:
         await bank.trigger()
     key = site.key()
+    unmarked = command_of(item).partition(" --as-of ")[0]  # with its mark, it would be refused
     for _ in range(2):  # the retry of a lost response warns too
-        printed = await site.cli(f"{command_of(item)} --key {key}")
+        printed = await site.cli(f"{unmarked} --key {key}")
         assert (printed.code, "warnings" in printed.out) == (Exit.DONE, is_triggered)
         assert ("a manual run succeeded at 2026-01-01T07:00:00Z" in printed.out) is is_triggered
     if is_triggered and not is_missed:

@@ -92,7 +92,7 @@ def test_no_view_offers_the_rerun_of_attested_work_while_its_worker_lists_it():
         await worker.poll()
         await asyncio.sleep(65)
         await attest(cluster, run_id)
-        assert (await advice(cluster, run_id))[0] == f"fencepost rerun {run_id}"
+        assert (await advice(cluster, run_id))[0].startswith(f"fencepost rerun {run_id} --as-of ")
 
         await worker.poll()
         command, note = await advice(cluster, run_id)
@@ -102,7 +102,7 @@ def test_no_view_offers_the_rerun_of_attested_work_while_its_worker_lists_it():
         await worker.report(worker.finish(claim, succeeded=False))
         worker.held.clear()
         await worker.poll()
-        assert (await advice(cluster, run_id))[0] == f"fencepost rerun {run_id}"
+        assert (await advice(cluster, run_id))[0].startswith(f"fencepost rerun {run_id} --as-of ")
 
     in_cluster(scenario)
 

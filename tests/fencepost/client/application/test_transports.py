@@ -205,6 +205,7 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     tasks |= {"worker.shifted_time"}
     assert others == {
         "errors",
+        "text",
         "manual",
         "manual.kubernetes",
         "cluster",
