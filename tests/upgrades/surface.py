@@ -219,69 +219,68 @@ def observed(build, folder):
             yield from _metrics(cluster)
             yield from _commands(cluster, COMMANDS, expand)
             yield from _stdin_replies(voter, LINES, expand)
-            version = cluster.json("status").get("cluster_version", 1)
-            if version >= 2:
-                cluster.define(VERSION_2_SCHEDULES + schedule("again"))
-                cluster.cli("trigger", "ops/again")
-                names["succeeded"] = cluster.wait_state("again", "Succeeded")
-                with Client.from_config(cluster.dir / "operator.toml") as client:
-                    client.submit("charge", namespace="ops", id="Order-42", args={"order": 42}, delay=3_600)
-                yield from _commands(cluster, VERSION_2_COMMANDS, expand)
-                yield from _stdin_replies(voter, VERSION_2_LINES, expand)
-                variables = re.findall(r"(?m)^PARAM_\w+", (folder / "params.txt").read_text())
-                yield from (f"environment {name}" for name in variables)
-            if version >= 3:
-                with Client.from_config(cluster.dir / "operator.toml") as client:
-                    client.submit("charge", namespace="ops", id="Order-43", args={"order": 43}, delay=3_600)
-                cluster.cli("enable", "ops/pod")
-                cluster.cli("trigger", "ops/pod")
-                yield from _commands(cluster, VERSION_3_COMMANDS, expand)
-                yield from _stdin_replies(voter, VERSION_3_LINES, expand)
-            if version >= 4:
-                yield from _commands(cluster, VERSION_4_COMMANDS, expand)
-            if version >= 5:
-                argv = '["echo", "deployed"]'
-                (folder / "deployed.toml").write_text(schedule("deployed", argv))
-                (folder / "renamed.toml").write_text(schedule("renamed", argv, more='renamed_from = ["deployed"]'))
-                yield from _commands(cluster, VERSION_5_COMMANDS, expand)
-            if version >= 6:
-                (folder / "unstated.toml").write_text(schedule("unstated", argv))
-                names["succeeded"] = cluster.wait_state("again", "Succeeded")
-                yield from _commands(cluster, VERSION_6_COMMANDS, expand)
-            if version >= 7:
-                cluster.define(schedule("payout", '["false"]', more="required = true", when='cron = "0 0 29 2 *"'))
-                cluster.cli("trigger", "ops/payout")
-                names["failed"] = cluster.wait_state("payout", "Failed")
-                yield from wait_for("the metric", lambda: [each for each in _metrics(cluster) if "outstanding" in each])
-                yield from _commands(cluster, VERSION_7_COMMANDS, expand)
-            if version >= 8:
-                declared = 'required = true\nrequired_within = "1h"\nidempotent = false'
-                cluster.define(schedule("transfer", '["false", "x"]', more=declared, when='cron = "0 0 29 2 *"'))
-                cluster.cli("trigger", "ops/transfer")
-                names["unpaid"] = cluster.wait_state("transfer", "Failed")
-                yield from _commands(cluster, VERSION_8_COMMANDS, expand)
-            if version >= 9:
-                cluster.define(schedule("refund", '["false", "refund"]', more="required = true"))
-                cluster.cli("trigger", "ops/refund")
-                names["marked"] = cluster.wait_state("refund", "Failed")
-                names["mark"] = cluster.json("show", names["marked"])["mark"]
-                yield from _commands(cluster, VERSION_9_COMMANDS, expand)
-            if version >= 10:
-                when = 'every = "2w"\norigin = "2037-01-09T09:00"'
-                cluster.define(schedule("payroll", '["echo", "payroll"]', more="required = true", when=when))
-                cluster.cli("trigger", "ops/payroll")
-                cluster.wait_state("payroll", "Succeeded")
-                for name in ("payment", "copy"):
-                    (folder / f"{name}.toml").write_text(schedule(name, '["echo", "paid"]', more="idempotent = false"))
-                yield from _commands(cluster, VERSION_10_COMMANDS, expand)
-            if version >= 11:
-                once = 'once = { id = "fee", per = "year" }\nidempotent = false'
-                shift = 'exclude = ["sat,sun"]\nshift = { to = "previous" }'
-                cluster.define(schedule("once", '["echo", "fee"]', more=once, when='cron = "59 23 31 12 *"'))
-                cluster.define(schedule("salaries", '["echo", "salaries"]', more=shift, when='cron = "0 9 25 1 *"'))
-                cluster.cli("trigger", "ops/once")
-                names["holder"] = cluster.wait_state("once", "Succeeded")
-                yield from _commands(cluster, VERSION_11_COMMANDS, expand)
+
+            cluster.define(VERSION_2_SCHEDULES + schedule("again"))
+            cluster.cli("trigger", "ops/again")
+            names["succeeded"] = cluster.wait_state("again", "Succeeded")
+            with Client.from_config(cluster.dir / "operator.toml") as client:
+                client.submit("charge", namespace="ops", id="Order-42", args={"order": 42}, delay=3_600)
+            yield from _commands(cluster, VERSION_2_COMMANDS, expand)
+            yield from _stdin_replies(voter, VERSION_2_LINES, expand)
+            variables = re.findall(r"(?m)^PARAM_\w+", (folder / "params.txt").read_text())
+            yield from (f"environment {name}" for name in variables)
+
+            with Client.from_config(cluster.dir / "operator.toml") as client:
+                client.submit("charge", namespace="ops", id="Order-43", args={"order": 43}, delay=3_600)
+            cluster.cli("enable", "ops/pod")
+            cluster.cli("trigger", "ops/pod")
+            yield from _commands(cluster, VERSION_3_COMMANDS, expand)
+            yield from _stdin_replies(voter, VERSION_3_LINES, expand)
+
+            yield from _commands(cluster, VERSION_4_COMMANDS, expand)
+
+            argv = '["echo", "deployed"]'
+            (folder / "deployed.toml").write_text(schedule("deployed", argv))
+            (folder / "renamed.toml").write_text(schedule("renamed", argv, more='renamed_from = ["deployed"]'))
+            yield from _commands(cluster, VERSION_5_COMMANDS, expand)
+
+            (folder / "unstated.toml").write_text(schedule("unstated", argv))
+            names["succeeded"] = cluster.wait_state("again", "Succeeded")
+            yield from _commands(cluster, VERSION_6_COMMANDS, expand)
+
+            cluster.define(schedule("payout", '["false"]', more="required = true", when='cron = "0 0 29 2 *"'))
+            cluster.cli("trigger", "ops/payout")
+            names["failed"] = cluster.wait_state("payout", "Failed")
+            yield from wait_for("the metric", lambda: [each for each in _metrics(cluster) if "outstanding" in each])
+            yield from _commands(cluster, VERSION_7_COMMANDS, expand)
+
+            declared = 'required = true\nrequired_within = "1h"\nidempotent = false'
+            cluster.define(schedule("transfer", '["false", "x"]', more=declared, when='cron = "0 0 29 2 *"'))
+            cluster.cli("trigger", "ops/transfer")
+            names["unpaid"] = cluster.wait_state("transfer", "Failed")
+            yield from _commands(cluster, VERSION_8_COMMANDS, expand)
+
+            cluster.define(schedule("refund", '["false", "refund"]', more="required = true"))
+            cluster.cli("trigger", "ops/refund")
+            names["marked"] = cluster.wait_state("refund", "Failed")
+            names["mark"] = cluster.json("show", names["marked"])["mark"]
+            yield from _commands(cluster, VERSION_9_COMMANDS, expand)
+
+            when = 'every = "2w"\norigin = "2037-01-09T09:00"'
+            cluster.define(schedule("payroll", '["echo", "payroll"]', more="required = true", when=when))
+            cluster.cli("trigger", "ops/payroll")
+            cluster.wait_state("payroll", "Succeeded")
+            for name in ("payment", "copy"):
+                (folder / f"{name}.toml").write_text(schedule(name, '["echo", "paid"]', more="idempotent = false"))
+            yield from _commands(cluster, VERSION_10_COMMANDS, expand)
+
+            once = 'once = { id = "fee", per = "year" }\nidempotent = false'
+            shift = 'exclude = ["sat,sun"]\nshift = { to = "previous" }'
+            cluster.define(schedule("once", '["echo", "fee"]', more=once, when='cron = "59 23 31 12 *"'))
+            cluster.define(schedule("salaries", '["echo", "salaries"]', more=shift, when='cron = "0 9 25 1 *"'))
+            cluster.cli("trigger", "ops/once")
+            names["holder"] = cluster.wait_state("once", "Succeeded")
+            yield from _commands(cluster, VERSION_11_COMMANDS, expand)
 
 
 def _commands(cluster, lines, expand):
