@@ -11,14 +11,14 @@ import pytest
 
 from tests.project.durations import find_slow_functions, write_table
 from tests.release.journal import Entry
-from tests.support.releases import CLUSTER_VERSIONS, GATE_RELEASES
+from tests.support.releases import CLUSTER_VERSIONS
 from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, read_slow_functions, tier_of
 
 ROOT = Path(__file__).parents[2]
 UPGRADES = (
     "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_voters_first",
     "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first",
-    "tests/processes/test_upgrade_from_older_releases.py::test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new",
+    "tests/processes/test_upgrade_from_older_releases.py::test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new[0.10.0-None]",
     "tests/processes/test_upgrade.py::test_rollback_before_the_last_voter",
     "tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster",
     "tests/processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",
@@ -29,7 +29,7 @@ DATA = (
     "test_a_cluster_is_restored_from_the_backup",
 )
 PROMISES = (
-    *(f"{test}[{release}]" for test in UPGRADES for release in GATE_RELEASES),
+    *UPGRADES,
     "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
     *(f"tests/upgrades/test_release_data.py::{test}[{release}]" for test in DATA for release in CLUSTER_VERSIONS),
     "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-killed-two voters]",

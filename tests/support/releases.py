@@ -15,8 +15,7 @@ COMMITS = {release: commit for release, _, commit in _TABLE}
 CLUSTER_VERSIONS = {release: int(version) for release, version, _ in _TABLE if version.isdigit()}
 """The releases whose data opens without a migration, oldest first, and the highest cluster version of each."""
 PREVIOUS = [*CLUSTER_VERSIONS][-1]
-GATE_RELEASES = [PREVIOUS]
-"""The releases whose processes and programs must work with this build. The data of every release must."""
+"""The only release whose processes and programs must work with this build. The data of every release must."""
 CACHE = ROOT / ".venv" / "releases"
 
 

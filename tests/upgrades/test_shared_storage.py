@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.entry import REGULAR
 from tests.support.processes import ROOT
-from tests.support.releases import GATE_RELEASES, fixtures_of, release_build, run_python
+from tests.support.releases import PREVIOUS, fixtures_of, release_build, run_python
 from tests.upgrades.freeze import HERE
 from tests.upgrades.replay import load_logs
 
@@ -52,10 +52,10 @@ def take_turns(folder, logs, builds, *, by_snapshot=False):
     return digests
 
 
-@pytest.fixture(scope="module", params=GATE_RELEASES)
-def reference(request, tmp_path_factory):
-    """A release's build and logs, and the digests that it computes on its own."""
-    old, logs = release_build(request.param), covering_logs(request.param)
+@pytest.fixture(scope="module")
+def reference(tmp_path_factory):
+    """The previous release's build and logs, and the digests that it computes on its own."""
+    old, logs = release_build(PREVIOUS), covering_logs(PREVIOUS)
     digests = take_turns(tmp_path_factory.mktemp("reference"), logs, [old] * 3)
     assert len({contents for _, contents in digests[-1]}) == len(logs) > 5
     return old, logs, digests
