@@ -156,7 +156,13 @@ def test_the_transactional_outbox(tmp_path, build):
     export_source(f"{COMMITS[PREVIOUS]}:examples/subscriptions", tmp_path / "project")
     terminal = Terminal(tmp_path / "project", build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     del terminal.env["SSL_CERT_FILE"]  # httpx rejects the empty file that the other tests use
-    assert re.search(r"(?m)^[1-9]\d* passed in ", terminal.run("pytest -q -W error", timeout_s=5 * HANG_S))
+    # This submission is now refused with `job_id_used`. The changelog has the step.
+    reuses_an_id = (
+        ["test_a_resolution_that_expired_before_any_sweep_is_not_overruled[no-keys]"] if build == ROOT else []
+    )
+    printed = terminal.run("pytest -q -W error", exit_code=len(reuses_an_id), timeout_s=5 * HANG_S)
+    assert re.findall(r"(?m)^(?:FAILED|ERROR) \S+::(\S+)", printed) == reuses_an_id
+    assert re.search(r"\b[1-9]\d* passed in ", printed)
 
 
 def test_the_shop(terminal):
