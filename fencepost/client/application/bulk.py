@@ -32,7 +32,8 @@ class Filters(NamedTuple):
 
     def query(self) -> dict[str, Any]:
         times = {name: to_timestamp(name, getattr(self, name)) for name in ("since", "until", "ended_since")}
-        return self._asdict() | times
+        # False selects everything, so it must not count as the filter that a bulk action needs.
+        return self._asdict() | times | {"outstanding": self.outstanding or None}
 
 
 class BulkOptions(NamedTuple):
