@@ -26,7 +26,7 @@ from fencepost.errors import (
 )
 from fencepost.failover.selector import QUIET_S
 from fencepost.models.calls import Call
-from fencepost.models.min_version import MIN_VERSION, MIN_VERSION_PARAMETER
+from fencepost.models.min_version import LOWEST_RUNNING_VERSION, MIN_VERSION_PARAMETER
 from fencepost.worker.protocol.retry_after import retry_after_ms
 
 T = TypeVar("T")
@@ -105,7 +105,7 @@ class Request:
         if not self.has_min_version:
             return self.target
         path, separator, query = self.target.partition("?")
-        return f"{path}?{MIN_VERSION_PARAMETER}={MIN_VERSION}{separator and '&'}{query}"
+        return f"{path}?{MIN_VERSION_PARAMETER}={LOWEST_RUNNING_VERSION}{separator and '&'}{query}"
 
     @classmethod
     def of(cls, call: Call[T], key: str | None) -> "Request":

@@ -15,7 +15,7 @@ import msgspec
 from fencepost.client.messages import NotSent, Request, Response, ResponseLost, Steps
 from fencepost.failover.selector import VoterSelector
 from fencepost.manual import cite
-from fencepost.models.min_version import MIN_VERSION, MIN_VERSION_PARAMETER
+from fencepost.models.min_version import LOWEST_RUNNING_VERSION, MIN_VERSION_PARAMETER
 
 _UNCHECKED_PATHS: Final = ("/v1/backup", "/v1/join", "/v1/voters/join")
 """Downloads and invitations. Their transport or credential cannot read a status, and any release's backup is valid."""
@@ -57,19 +57,19 @@ def _rejects_min_version(response: Response) -> bool:
 
 
 def _check_status(selector: VoterSelector, request: Request) -> Steps[None]:
-    """Raise NotSent unless the voter's status shows that its cluster runs at `MIN_VERSION`, or is about to."""
+    """Raise NotSent unless the voter's status shows that its cluster runs at `LOWEST_RUNNING_VERSION`, or is about to."""
     status = yield from _read_status(request)
     if status is None:
         raise NotSent("the voter did not report its cluster version", is_temporary=True)
-    if status.cluster_version >= MIN_VERSION:
+    if status.cluster_version >= LOWEST_RUNNING_VERSION:
         selector.checked_urls.add(request.voter)  # a cluster version never falls
         return
     # A new cluster has version 1 until its first election.
     limits = [limit for each in status.voters for limit in (each.version, each.held_version) if limit]
-    if min(limits, default=0) >= MIN_VERSION:
+    if min(limits, default=0) >= LOWEST_RUNNING_VERSION:
         return
     raise NotSent(
-        f"the voters run a release before 0.{MIN_VERSION}.0 or hold the cluster version below {MIN_VERSION}, which this"
+        f"the voters run a release before 0.{LOWEST_RUNNING_VERSION}.0 or hold the cluster version below {LOWEST_RUNNING_VERSION}, which this"
         f" client does not support; upgrade them, or use the client of their release. See {cite('docs/operate/upgrade.md')}"
     )
 

@@ -14,8 +14,8 @@ NEXT_STEPS: Final = {
     "not_ready": "Run `fencepost doctor` in its pod.",
     "replacement_not_connected": "Run `fencepost doctor` in its pod to check the connections, and `fencepost status` in"
     " another voter's pod for the state of the cluster.",
-    "upgrading": "New features become available once all voters are upgraded, and downgrading is then impossible. See"
-    f" {UPGRADE_GUIDE}.",
+    "upgrading": "New features become available once all voters are upgraded. Until then, a voter can return to a release"
+    f" that supports the current cluster version. See {UPGRADE_GUIDE}.",
     "version_held": f"{RELEASE_HOLD}; that rules out a rollback. See {UPGRADE_GUIDE}.",
     "voter_unreachable": f"Check its pod with {INSPECT_POD}. If its volume is lost, see {VOLUME_GUIDE}.",
 }

@@ -10,6 +10,7 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, o
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
+from fencepost.models.min_version import LOWEST_RUNNING_VERSION
 from fencepost.models.version_hold import HOLD_VARIABLE, RELEASE_HOLD, describe_holders
 from fencepost.models.wording import format_duration, plural
 
@@ -128,9 +129,19 @@ def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
     for name in () if health.is_joining(status) else _disconnected(status):
         if name in outdated:
             cause = f"Voter refused, because its release or its hold is too old: {{}}.{_quorum_impact(status)}"
-            yield Finding(cause, name, label=name, next_step=f"Upgrade it; see {cite('docs/operate/upgrade.md')}.")
+            yield Finding(cause, name, label=name, next_step=_advise_on_outdated(status))
         else:
             yield Finding(f"Voter unreachable: {{}}.{_quorum_impact(status)}", name, label=name)
+
+
+def _advise_on_outdated(status: StatusForm) -> str:
+    guide = cite("docs/operate/upgrade.md")
+    if status.cluster_version >= LOWEST_RUNNING_VERSION:
+        return f"Upgrade it; see {guide}."
+    return (
+        f"Stop every process and upgrade them all, or reinstall the old release for {status.node}. Once a majority of"
+        f" the voters is upgraded, you cannot go back. See {guide}."
+    )
 
 
 @catalog.define(
@@ -320,14 +331,16 @@ def _tzdata_mismatch(status: StatusForm) -> Iterator[Finding]:
     "info",
     subject="cluster",
     cause="Some voters run a newer release than others.",
-    next_step="New features become available once all voters are upgraded, and downgrading is then impossible. See"
-    f" {cite('docs/operate/upgrade.md')}.",
+    next_step="New features become available once all voters are upgraded. Until then, a voter can return to a release"
+    f" that supports the current cluster version. See {cite('docs/operate/upgrade.md')}.",
     notify_after_s=None,
 )
 def _upgrading(status: StatusForm) -> Iterator[Finding]:
     upgraded = [voter.name for voter in status.voters if (voter.version or 0) > status.cluster_version]
     if not upgraded or not _knows_cluster_version(status):
         return
+    if status.cluster_version < LOWEST_RUNNING_VERSION:
+        return  # it rises as soon as a majority is upgraded
     cause = f"Upgrade in progress; upgraded: {', '.join(upgraded)}."
     if all(held > status.cluster_version for held in _held_versions(status).values()):
         yield Finding(cause)

@@ -41,7 +41,7 @@ from fencepost.doctor.stuck_slots import check_stuck_slots
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 from fencepost.models.cluster import StatusForm, WorkersForm
-from fencepost.models.min_version import MIN_VERSION
+from fencepost.models.min_version import LOWEST_RUNNING_VERSION
 from fencepost.runner.settings import Timing
 
 WORKER_LOW_BYTES: Final = 80 << 20
@@ -49,7 +49,7 @@ WORKER_LOW_BYTES: Final = 80 << 20
 CLOCK_TOLERANCE_S: Final = 2.0
 _RELEASED_CODES: Final = {"stranded": "work", "long_wait": "work"}
 """The `check` of conditions that doctor reported before they had names."""
-_UNSUPPORTED_RELEASES: Final = tuple(f"0.{minor}." for minor in range(MIN_VERSION))
+_UNSUPPORTED_RELEASES: Final = tuple(f"0.{minor}." for minor in range(LOWEST_RUNNING_VERSION))
 _ConditionKey = tuple[str | None, str, str, str]
 """The cluster ID, and the name, namespace and subject of a condition."""
 

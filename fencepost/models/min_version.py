@@ -1,7 +1,7 @@
-"""The query parameter by which a client refuses voters that are too old for it (`client/voter_version.py`)."""
+"""The oldest cluster version that this release works with, and the parameter by which a client asks for it."""
 
 from typing import Final
 
+LOWEST_RUNNING_VERSION: Final = 11
+"""Voters only replay the commands of lower versions, and clients refuse a cluster that is below it."""
 MIN_VERSION_PARAMETER: Final = "min_version"
-MIN_VERSION: Final = 11
-"""The cluster version of the oldest release that this release's clients work with."""

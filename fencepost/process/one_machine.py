@@ -40,6 +40,7 @@ from fencepost.config.layout import (
     Layout,
     display_name,
 )
+from fencepost.config.version_hold import refuse_outdated_hold
 from fencepost.errors import Exit, Failure, InputError, OutputError
 from fencepost.process.code_reloader import CodeReloader
 from fencepost.process.daemon_thread import DaemonThread
@@ -103,11 +104,12 @@ def run(
         modules: modules with Python tasks, and with schedules, which are applied together with the file's.
 
     Raises:
-        InputError: the schedule file is invalid; nothing was created.
+        InputError: the schedule file is invalid, or the hold is too low; nothing was created.
         Unfit: a voter's data folder is missing.
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
+    refuse_outdated_hold(os.environ)  # the voter would too, but only after the worker has opened its ledger
     first_load = preload(file, modules)
     folder = _prepare_folder(file, data)
     stop = _StopRequest()

@@ -102,6 +102,9 @@ def test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new(tmp_path, reque
     # Without the hold, the new voter stays out, and the old ones continue.
     cluster.start("node3")
     wait_for("the steps in its status", lambda: STEPS in (cluster.own_status("node3").get("trouble") or ""))
+    advice = {each["name"]: each["next_step"] for each in cluster.own_status("node3")["conditions"]}
+    assert "Once a majority of the voters is upgraded, you cannot go back" in advice["voter_unreachable"]
+    assert "upgrading" not in advice
     wait_for("the steps in its log", lambda: STEPS in cluster.refusals("node3"))
     cluster.wait_for_status(old, old_version, ["node1", "node2"])
     cluster.pay(old)

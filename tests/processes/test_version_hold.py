@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from fencepost.conditions import TYPES
-from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, VERSION
 from tests.processes.test_upgrade import ATTESTATION, MANUAL, PAGE, under_load, use_existing_features
 from tests.processes.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, free_base_port, fresh_key, wait_for
@@ -223,3 +223,13 @@ def test_a_voter_does_not_start_with_a_mistyped_hold(cluster, tmp_path):
         assert done.returncode == code, done.stderr
         assert re.search(f"{VARIABLE}=.{PREVIOUS}. is not a cluster version", done.stderr)
         assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize("cluster", [1], indirect=True)
+def test_up_starts_no_process_under_a_hold_below_the_lowest_version(cluster, tmp_path):
+    (tmp_path / "schedules.toml").write_text(HELLO)
+    before = sorted(cluster.dir.rglob("*"))
+    with holding(LOWEST_RUNNING_VERSION - 1):
+        done = cluster.call("up", "schedules.toml", "--data", str(cluster.dir))
+    assert (done.returncode, "stop every process" in " ".join(done.stderr.split())) == (2, True), done.stderr
+    assert sorted(cluster.dir.rglob("*")) == before

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.cluster.errors import FailStop
+from fencepost.models.min_version import LOWEST_RUNNING_VERSION as LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops import (
     attempt_ops,
     credential_ops,
@@ -23,8 +24,6 @@ VERSION: Final = 12
 """The highest cluster version that this release can apply."""
 RELEASED_VERSION: Final = 11
 """The highest cluster version of any release. Its behavior is fixed: a new `Feature` needs a higher version."""
-LOWEST_RUNNING_VERSION: Final = 11
-"""The lowest cluster version at which this release proposes commands. It only replays the commands of lower ones."""
 
 
 class Acquire(Struct, frozen=True, tag="acquire"):

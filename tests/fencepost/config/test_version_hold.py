@@ -7,30 +7,37 @@ import pytest
 
 from fencepost.config.version_hold import read_held_version
 from fencepost.errors import InputError
+from fencepost.models.min_version import LOWEST_RUNNING_VERSION as LOWEST
+from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import ROOT
 
 VARIABLE = "FENCEPOST_HOLD_CLUSTER_VERSION"
 
 
-@pytest.mark.parametrize(("text", "held"), [("", None), (" ", None), ("7\r\n", 7), ("8", 8)])
+@pytest.mark.parametrize(
+    ("text", "held"), [("", None), (" ", None), (f"{LOWEST}\r\n", LOWEST), (str(VERSION), VERSION)]
+)
 def test_a_supported_version_holds_and_an_empty_value_does_not(text, held):
-    assert read_held_version({VARIABLE: text}, 7, 8) == held
+    assert read_held_version({VARIABLE: text}, VERSION) == held
 
 
 @pytest.mark.parametrize(
-    "text", ["0", "-7", "9", "70", "0.7.0", "7.0", "true", "7 # old", "²", pytest.param("7" * 5000, id="long")]
+    "text",
+    ["0", "-7", str(VERSION + 1), "70", "0.7.0", "7.0", "true", "7 # old", "²", pytest.param("7" * 5000, id="long")],
 )
 def test_any_other_value_is_refused_with_the_fix(text):
-    with pytest.raises(InputError, match=f"{VARIABLE}=.* from 7 to 8: use the one that `fencepost status` shows"):
-        read_held_version({VARIABLE: text}, 7, 8)
+    with pytest.raises(
+        InputError, match=f"{VARIABLE}=.* from {LOWEST} to {VERSION}: use the one that `fencepost status` shows"
+    ):
+        read_held_version({VARIABLE: text}, VERSION)
 
 
-@pytest.mark.parametrize("text", ["1", "6"])
+@pytest.mark.parametrize("text", ["1", str(LOWEST - 1)])
 def test_a_hold_below_the_lowest_version_is_refused_with_the_steps(text):
     with pytest.raises(
-        InputError, match=f"{VARIABLE}={text} is below 7.* stop every process, upgrade, remove the hold"
+        InputError, match=f"{VARIABLE}={text} is below {LOWEST}.* stop every process, upgrade, remove the hold"
     ):
-        read_held_version({VARIABLE: text}, 7, 8)
+        read_held_version({VARIABLE: text}, VERSION)
 
 
 @pytest.mark.parametrize("name", [VARIABLE, f"export {VARIABLE}", f"#{VARIABLE}", "FENCEPOST_HOLD_VERSION"])
