@@ -257,6 +257,11 @@ class ScheduleSpec(Struct, frozen=True):
         return TARGET_KINDS[kind_of(self.target)].is_delivery
 
     @property
+    def is_undeclared(self) -> bool:
+        """Whether it leaves `idempotent` to the default. Webhooks and notifications, sent at least once, have none."""
+        return self.idempotent is UNSET and not self.is_delivery and not self.is_rule
+
+    @property
     def endpoint(self) -> str | None:
         return endpoint_of(self.target)
 
@@ -359,6 +364,7 @@ class ServedPeriod(Struct, frozen=True):
         former_ids: removed schedules that did this work earlier, without a rename.
         is_merged: it spans older periods that were too many to keep apart, and counts as having run.
         latest_local: the time and UTC offset of the occurrence before the edit that has the latest local time.
+        guards_undeclared: it also applies to work that does not declare `idempotent`, as from cluster version 12.
     """
 
     start_ms: int
@@ -370,9 +376,14 @@ class ServedPeriod(Struct, frozen=True):
     former_ids: tuple[str, ...] = ()
     is_merged: bool = False
     latest_local: tuple[int, int] | UnsetType = UNSET
+    guards_undeclared: bool | UnsetType = UNSET
 
     def covers(self, at_ms: int) -> bool:
         return self.from_ms <= at_ms < self.until_ms
+
+    def guards(self, spec: "ScheduleSpec") -> bool:
+        """Return whether a schedule with these times skips the occurrences that are one too many."""
+        return spec.idempotent is False or (self.guards_undeclared is True and spec.is_undeclared)
 
 
 class Omission(Struct, frozen=True):

@@ -273,6 +273,12 @@ def check_single_effect(effects: int) -> Iterator[str]:
         yield "invariant 32: paid twice under `false`, and nobody asked for another payment"
 
 
+def check_default(*, repeats_payment: bool) -> Iterator[str]:
+    """Yield a violation if work that declares nothing paid, and a cut-off's retry or a plain bulk rerun repeats it."""
+    if repeats_payment:
+        yield "invariant 32: work that declares nothing was repeated after a cut-off, or by a bulk rerun"
+
+
 def check_retry_follows_stop(*, is_running: bool, is_falsely_attested: bool) -> Iterator[str]:
     """Yield a violation if an idempotent retry starts beside the function or command of an earlier attempt."""
     if is_running and not is_falsely_attested:

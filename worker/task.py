@@ -3,9 +3,8 @@
 import inspect
 import re
 import sys
-import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
@@ -24,11 +23,9 @@ from fencepost.worker.task_policy import (
     set_policy,
     unresolved_names,
 )
-from fencepost.worker.task_registrations import defining_code, module_frame, record_registration
+from fencepost.worker.task_registrations import module_frame, record_registration
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
-_GIVEN_UP_BY: Final = "_fencepost_given_up_by"
-"""The attribute that marks an exception of `raise_if_cancelled`. It holds the run ID and the attempt."""
 
 L = TypeVar("L", bound=Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]])
 F = TypeVar("F", bound=Callable[..., object])
@@ -53,20 +50,16 @@ class StopRequest:
         has_returned: the function has finished; only its hooks and tracked work can still be running.
         fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
         on_first_read: called when the task first reads `Run.cancelled` as true, unless it was cancelled before that.
-        was_checked: the task has called `Run.raise_if_cancelled`, with or without a request.
-        caller: the `current_caller` in which the function was called.
     """
 
     is_set = False
     is_announced = False
     reason: StopReason = "shutdown"
     was_seen = False
-    was_checked = False
     reached_subprocesses = False
     has_returned = False
     fails_for = ""
     on_first_read: Callable[[], None] | None = None
-    caller: tuple[int, int] | None = None
 
     @property
     def has_reached_task(self) -> bool:
@@ -111,7 +104,6 @@ class Run:
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
     _idempotent: bool | None = field(default=None, repr=False, compare=False)
-    _on_stop_check: "Callable[[Run], None] | None" = field(default=None, repr=False, compare=False)
 
     @property
     def local_time(self) -> datetime:
@@ -162,64 +154,22 @@ class Run:
         return self._cancelled.reason if self.cancelled else None
 
     def raise_if_cancelled(self) -> None:
-        """Raise `asyncio.CancelledError` if the task should stop. For work that is harmless to repeat.
+        """Raise `asyncio.CancelledError` if the task should stop.
 
-        The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`. If work that the
-        task handed off is running and does not fail, the attempt may be complete, and is retried only if the work is
-        idempotent.
-
-        Every retry starts the function from the top. Under `idempotent=False` this still asks for one, and logs a
-        warning if attempts remain. There, write `if run.cancelled: raise RetryLater(after=0)` if the task records and
-        skips its finished items. Otherwise write `if run.cancelled: raise PermanentError("stopped")`, which leaves the
-        run to a person.
+        The attempt is then Cancelled or, after a timeout or shutdown, cut off: it is retried if the work is idempotent,
+        and is otherwise interrupted. A task that records and skips its finished items can ask for a retry instead, with
+        `if run.cancelled: raise RetryLater(after=0)`.
         """
-        if not self._cancelled.was_checked:
-            self._cancelled.was_checked = True
-            if self._on_stop_check is not None:
-                self._on_stop_check(self)
         if self.cancelled:
             from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and blocking tasks rarely need it
 
-            mark = {_GIVEN_UP_BY: (self.id, self.attempt)} if _is_function_calling(self) else {}
-            raise _with_attributes(CancelledError(), mark)
+            raise CancelledError
 
     def cancel(self, *, timed_out: bool = False) -> None:
         """Set `cancelled`, as a shutdown does or, with `timed_out`, a timeout. For the worker, and for tests of a task."""
         if timed_out and not self._cancelled.is_set:
             self._cancelled.reason = "timeout"
         self._cancelled.is_set = True
-
-
-def _with_attributes(error: BaseException, attributes: Mapping[str, object]) -> BaseException:
-    """Set them outside the raising frame, where a variable would form a cycle with the traceback."""
-    vars(error).update(attributes)
-    return error
-
-
-def current_caller() -> tuple[int, int]:
-    """Identify the running thread and asyncio task, without importing asyncio."""
-    asyncio_task = None
-    with suppress(KeyError, AttributeError, RuntimeError):  # asyncio is not loaded yet, or no loop runs in this thread
-        asyncio_task = sys.modules["asyncio"].current_task()
-    return threading.get_ident(), id(asyncio_task)
-
-
-def _is_function_calling(run: Run) -> bool:
-    """Return whether the running code was called or awaited by the task's function, which thus chose this point.
-
-    A helper thread or asyncio task does not know how far the function has got when its exception arrives there.
-    """
-    if stop_request(run).caller == current_caller():
-        return True
-    # A decorator, such as `async_to_sync`, may run an `async def` on an event loop of its own.
-    function = _tasks.get(run.task)
-    code = None if function is None else defining_code(behind_async_to_sync(function))
-    if code is None or not code.co_flags & inspect.CO_COROUTINE:
-        return False
-    frame = inspect.currentframe()
-    while frame is not None and frame.f_code is not code:
-        frame = frame.f_back
-    return frame is not None
 
 
 def job_id_of(schedule: str) -> str | None:
@@ -245,12 +195,12 @@ def idempotent_setting(run: Run) -> bool | None:
 def asks_for_retry(run: Run, fault: BaseException, *, by_listing: bool = False) -> bool:
     """Return whether an exception asks for a retry, even under `idempotent=False`. Of a group, every part must.
 
-    An injected `CancelledError` does not, and neither does an exception that merely wraps one that does.
+    A `CancelledError` does not, and neither does an exception that merely wraps one that does.
 
     Args:
         by_listing: also count what `retry_on` lists. Without `retry_on`, that is nothing.
     """
-    if isinstance(fault, RetryLater) or vars(fault).get(_GIVEN_UP_BY) == (run.id, run.attempt):
+    if isinstance(fault, RetryLater):
         return True
     override = run._retry_on  # noqa: SLF001 - hidden from task authors
     if by_listing and has_retry_on(run.task, override) and is_listed(fault, run.task, override):
@@ -345,7 +295,8 @@ def task(
             resolved.
         required_within: the default time after which such work is late if it is unfinished.
         idempotent: whether a repeat is harmless. If True, an attempt that was cut off or lost is retried once it has
-            stopped. If False, only an attempt that asks for it is retried, and no job or schedule can override that.
+            stopped. By default, only the task's own failures are retried. If False, only an attempt that asks for it
+            is retried, and no job or schedule can override that.
 
     Raises:
         ValueError: an argument is invalid, or another function has the name.

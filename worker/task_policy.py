@@ -13,8 +13,6 @@ from inspect import getattr_static
 from typing import Any, Final, TypeAlias, cast
 
 MAX_RETRY_IN_MS: Final = 7 * 86_400_000
-NOT_IDEMPOTENT: Final = "not_idempotent"
-"""The name of `idempotent=False` among the defaults that a worker advertises."""
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 
@@ -26,7 +24,7 @@ Duration: TypeAlias = timedelta | float | str
 class RetryLater(Exception):
     """Raise it in a task to fail this attempt and start the next after a chosen delay, if `retry` allows one.
 
-    The retry starts the function from the top. Under `idempotent=False`, raise it only where that repeats no effect.
+    The retry starts the function from the top. Unless the task is idempotent, raise it only where that repeats no effect.
 
     Attributes:
         after_ms: the delay, which replaces the backoff.
@@ -66,10 +64,9 @@ class TaskPolicy:
     @property
     def defaults(self) -> tuple[str, ...]:
         """The names of the defaults that it has for jobs and schedules."""
-        names = tuple(
+        return tuple(
             name for name in ("retry", "timeout", "required", "required_within", "idempotent") if getattr(self, name)
         )
-        return (*names, NOT_IDEMPOTENT) if self.idempotent is False else names
 
 
 _NO_POLICY: Final = TaskPolicy()

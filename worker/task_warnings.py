@@ -1,22 +1,16 @@
 """Finds definitions of tasks that do not do what they appear to."""
 
 import sys
-from collections.abc import Collection
 from contextlib import suppress
 from inspect import getattr_static
 from types import FunctionType
 from typing import Final
 
-from fencepost.manual import cite
 from fencepost.worker.task import Function, registered
 from fencepost.worker.task_policy import policy_of
 from fencepost.worker.task_registrations import defining_code, registration_of
 
 _MAX_VISITED: Final = 100
-DECLARE_IDEMPOTENT: Final = (
-    "a retry or rerun may repeat an effect, so set it to false, or to true if a repeat is harmless"
-    f" (see {cite('docs/jobs/retries-and-timeouts.md')})"
-)
 
 _called_through_decorator: Final[dict[str, Function]] = {}
 """Tasks whose dropped decorator a call has revealed. Nothing else can find that of a factory's local function."""
@@ -42,17 +36,6 @@ def current_names() -> list[str]:
     # The names of one decorator share its policy, and the current name is registered last.
     in_order = sorted(registered(), key=lambda name: getattr(registration_of(name), "number", 0))
     return sorted({id(policy_of(name)): name for name in in_order}.values())
-
-
-def undeclared_tasks(among: Collection[str]) -> list[str]:
-    """Return the tasks that are retried or required, and do not say whether a repeat is harmless."""
-    names = []
-    for name in current_names():
-        policy = policy_of(name)
-        may_repeat = policy.retry.get("attempts", 1) != 1 or policy.required or policy.retry_on is not None
-        if name in among and may_repeat and policy.idempotent is None:
-            names.append(name)
-    return names
 
 
 def missing_attempts_warning(name: str) -> str | None:

@@ -44,7 +44,7 @@ def _measure_build(folder: Path, build: Build, jobs: int) -> list[list[str]]:
         submit_jobs(voters, _jobs("later", jobs, delay_ms=86_400_000))
         voters.processes.wait_for("the failures", lambda: product.run_counts()["Failed"] == jobs, TIMEOUT_S, 1)
         config = _join_with_default_rate_limit(voters, build)
-        commands = ("cancel --prefix later --state Scheduled", "rerun --task bench.fails_once")
+        commands = ("cancel --prefix later --state Scheduled", "rerun --task bench.fails_once --may-have-run")
         rows = [[build.title, *_measure(voters, build, command, config, jobs)] for command in commands]
         voters.processes.wait_for("the reruns", lambda: product.run_counts()["Succeeded"] == jobs, TIMEOUT_S, 1)
     return rows

@@ -1133,9 +1133,9 @@ components:
             `idempotent=False` and did not ask for a retry.
           type: boolean
         failure_kind:
-          description: '`retry_requested` if a task raised `RetryLater`, the exception of `raise_if_cancelled` or,
-            without a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout,
-            shutdown or eviction, or a signal killed it. Absent for other failures and for webhooks.'
+          description: '`retry_requested` if a task raised `RetryLater` or, without a stop request, an exception
+            that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout, shutdown or eviction,
+            or a signal killed it. Absent for other failures and for webhooks.'
           type: string
           maxLength: 64
         forbids_repeat:
@@ -2454,7 +2454,7 @@ components:
           default: []
         defaults:
           description: the settings that it declares, such as `retry` or `required_within`, so that the owner can
-            warn of calls without them. A true `idempotent` is listed by that name, and a false one as `not_idempotent`.
+            warn of calls without them. `idempotent` is listed only if it is true.
           type: array
           items:
             type: string

@@ -6001,7 +6001,7 @@ components:
           description: an earlier run may have done the work of those.
           type: boolean
         skipped:
-          description: for `repeated_period`, the schedules under `idempotent = false` that will skip the repeat.
+          description: for `repeated_period`, the schedules that are not idempotent, and will skip the repeat.
           type: array
           items:
             type: string
@@ -7445,7 +7445,8 @@ components:
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
-            stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
+            stopped. If absent, only its own failures are retried, and if false, only those that ask for it. Not
+            valid for webhooks.
           type: boolean
         required_within_s:
           description: required work that is unfinished this long after it fell due is late. By default 24 hours,
@@ -9423,7 +9424,7 @@ components:
           - 'null'
           default: null
         may_have_run:
-          description: also rerun work with `idempotent = false` that may have had an effect.
+          description: also rerun work that is not idempotent and may have had an effect.
           type: boolean
           default: false
         mark:
@@ -10339,7 +10340,8 @@ components:
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
-            stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
+            stopped. If absent, only its own failures are retried, and if false, only those that ask for it. Not
+            valid for webhooks.
           type: boolean
         required_within_s:
           description: required work that is unfinished this long after it fell due is late. By default 24 hours,
@@ -10587,7 +10589,8 @@ components:
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
-            stopped. If false, only a failure that asks for it is retried. Not valid for webhooks.
+            stopped. If absent, only its own failures are retried, and if false, only those that ask for it. Not
+            valid for webhooks.
           type: boolean
         required_within_s:
           description: required work that is unfinished this long after it fell due is late. By default 24 hours,

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from fencepost.cli.output import Part, ShellCommand
 from fencepost.client.formatting import cell
 from fencepost.client.records import (
-    describe_earlier_effects,
     describe_unrequested_failure,
     describe_withdrawal,
     may_be_complete,
@@ -22,8 +21,6 @@ def repeat_warnings(details: ShowForm) -> Iterator[str]:
     """Yield a paragraph for each fact that matters for a rerun and that the run's state does not show."""
     if withdrawal := describe_withdrawal(details):
         yield withdrawal
-    if earlier_effects := describe_earlier_effects(details):
-        yield earlier_effects
     if is_blocked_by_period(details):
         return  # `once` would skip a rerun
     if details.resolution:

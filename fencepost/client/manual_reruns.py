@@ -15,7 +15,7 @@ _CAUTION: Final = (
 )
 # The command itself has no override, so that nobody pastes one without checking.
 _OVERRIDE_NOTE: Final = (
-    " Under idempotent = false, the command leaves out the runs that may have had an effect;"
+    " Unless the work is idempotent, the command leaves out the runs that may have had an effect;"
     " if none of them had one, add --may-have-run."
 )
 

@@ -3,8 +3,6 @@
 from datetime import datetime
 from typing import Final, TypeAlias
 
-from msgspec import UNSET
-
 from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
@@ -12,8 +10,7 @@ from fencepost.models.params import param_assignments
 from fencepost.models.periods import RunPeriodForm
 from fencepost.models.restored import UndecidedRun
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
-from fencepost.models.wording import NOT_RETRIED, abbreviate
-from fencepost.worker.protocol import CUT_OFF
+from fencepost.models.wording import NOT_RETRIED
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
 
@@ -148,18 +145,6 @@ def describe_withdrawal(run: ShowForm) -> str | None:
         return None
     withdrawn = "retry" if latest.fact and latest.fact.code == "retry_withdrawn" else "rerun"
     return f"Its {withdrawn} was withdrawn: {latest.why}."
-
-
-def describe_earlier_effects(run: ShowForm) -> str | None:
-    """Warn if undeclared work succeeded after an attempt that was cut off, and may therefore have been done twice."""
-    if run.state != "Succeeded" or run.endpoint or run.idempotent is not UNSET:
-        return None
-    # Attempts that an earlier release stored have no `failure_kind`.
-    cut_off = [str(each.n) for each in run.attempts if (each.failure_kind or each.reason) in {CUT_OFF, "timeout"}]
-    if not cut_off:
-        return None
-    subject = f"Attempt {cut_off[0]} was" if len(cut_off) == 1 else f"Attempts {abbreviate(cut_off)} were"
-    return f"{subject} cut off, and may have had effects too. Set `idempotent` to declare whether a repeat is harmless."
 
 
 def describe_unrequested_failure(run: ShowForm) -> str | None:

@@ -41,7 +41,7 @@ def register(commands: Commands) -> None:
     rerun.add_argument(
         "--permanent", action="store_true", help="with filters, include tasks that raised PermanentError"
     )
-    description = "with filters, include work with `idempotent = false` that may have had an effect"
+    description = "with filters, include work that is not idempotent and may have had an effect"
     rerun.add_argument("--may-have-run", action="store_true", help=description)
 
 

@@ -40,7 +40,7 @@ def key_of(namespace: str, name: str) -> ConditionKey:
     "critical",
     subject="schedule, or a one-off job's task or `endpoint:NAME`",
     cause="An occurrence of `required` work ended without success or was skipped, and has neither succeeded nor been"
-    " resolved since. An occurrence that a new time added to its period counts too, under `idempotent = false`.",
+    " resolved since. An occurrence that a new time added to its period counts too, unless it is idempotent.",
     next_step=Message(_LIST, "."),
     notify_after_s=SOON_S,
     is_failed_work=True,

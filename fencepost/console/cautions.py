@@ -42,8 +42,10 @@ async def load_second_run(ctx: PageContext, schedule: ScheduleForm | None) -> Ma
     The voters warn of two runs in one period only in their reply, which is too late to withdraw the first. These
     dialogs therefore show the neighboring runs, and leave it to the person whether they are the same work.
     """
-    if schedule is None or schedule.idempotent is not False or schedule.once:
+    if schedule is None or schedule.idempotent is True or schedule.once:
         return {"neighbors": None}
+    if schedule.on_unknown is None:
+        return {"neighbors": None}  # a webhook, which is sent at least once
     recent, coming = await asyncio.gather(
         ctx.fetch(api.runs(schedule=f"{schedule.namespace}/{schedule.name}", limit=MAX_SEARCHED)),
         ctx.fetch(api.next_occurrences(namespace=schedule.namespace, name=schedule.name, count=1)),

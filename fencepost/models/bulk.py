@@ -130,7 +130,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         succeeded: also rerun work that reported success.
         force: also rerun runs whose result was restored from a backup.
         permanent: also rerun runs that failed with `PermanentError`.
-        may_have_run: also rerun work with `idempotent = false` that may have had an effect.
+        may_have_run: also rerun work that is not idempotent and may have had an effect.
         timeout_ms: as in a single rerun.
         current: as in a single rerun.
         mark: as in a single rerun, for each run. The reruns under this key do not outdate it.

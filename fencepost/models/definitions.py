@@ -122,7 +122,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         params: the parameters that a manual trigger may set, by name.
         required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
-            If false, only a failure that asks for it is retried. Not valid for webhooks.
+            If absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
         required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
         once: at most one run of this `id` launches for each period, unless a person forces another. Not valid with
@@ -305,7 +305,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
         first_missed: the first occurrence to backfill, if there is one.
         last_missed: the last one.
         needs_force: an earlier run may have done the work of those.
-        skipped: for `repeated_period`, the schedules under `idempotent = false` that will skip the repeat.
+        skipped: for `repeated_period`, the schedules that are not idempotent, and will skip the repeat.
         last_skipped: they skip the occurrences from `new_time` to this one.
         dates: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or `FIRST..LAST`;
             for `repeated_period`, those of a period whose holder has yet to succeed.

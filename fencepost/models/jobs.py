@@ -74,7 +74,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
             is refused for 400 days, unless this is under 7 days or the job is idempotent.
         required: if the job ends without success, it stays outstanding until it succeeds or is resolved.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
-            If false, only a failure that asks for it is retried. Not valid for webhooks.
+            If absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
         required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
     """

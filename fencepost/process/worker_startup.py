@@ -47,7 +47,6 @@ from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
-from fencepost.worker.task_warnings import DECLARE_IDEMPOTENT, undeclared_tasks
 from fencepost.worker.unused_instances import UnusedInstances
 from fencepost.worker.unused_output import UnusedOutput
 from fencepost.worker.withheld_secrets import WITHHELD, delete_secret_files
@@ -135,8 +134,6 @@ def _log_warnings(setup: WorkerSetup) -> None:
         _log.warning("runs_as_root", why=warning)
     for note in invalid_setting_notes(setup.tasks):
         _log.warning("invalid_task_setting", why=note)
-    if undeclared := undeclared_tasks(setup.tasks):
-        _log.info("idempotent_not_declared", tasks=undeclared, why=DECLARE_IDEMPOTENT)
     if setup.scope is Stopping.CONTAINER and is_behind_shell():
         _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
     if setup.host.container is not None and sidecars_prevent_proof(setup.host.container):

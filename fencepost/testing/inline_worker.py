@@ -15,7 +15,6 @@ from fencepost.worker.admission.reports import pending_reports, poll_entry
 from fencepost.worker.engine import django_caches
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import StopCause
-from fencepost.worker.engine.retry_warnings import warn_of_undeclared_list
 from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.engine.task_attempt import (
     accept_arguments,
@@ -208,7 +207,6 @@ class InlineWorker:
         except Refused as refusal:
             self._report(row, refused_outcome(str(refusal), now_ms))
             return
-        warn_of_undeclared_list(claim, run)
         call = PreparedCall(task.bind(run, arguments), run, task.is_async, task.package)
         django_caches.forget_pools()
         with self.voter.lock:

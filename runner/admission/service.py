@@ -299,7 +299,7 @@ class Admission:
         await self._check_lineage(message)
         requests = message.permits or []
         denial = _screen_permits(owned, principal.name, message.number, requests)
-        reports = [report_op(principal.name, item) for item in message.items]
+        reports = [report_op(principal.name, item, owned.cluster_version) for item in message.items]
         permits = [permit_op(principal, item) for item in requests] if denial is None else []
         with (
             self._reserve_queue(principal, len(reports) + len(permits)),

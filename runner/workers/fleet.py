@@ -18,7 +18,6 @@ from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
 from fencepost.worker.protocol.targets import extensions_of
 from fencepost.worker.protocol.task_form import TaskForm
-from fencepost.worker.task_policy import NOT_IDEMPOTENT
 
 _MAX_LISTED: Final = 5
 
@@ -111,20 +110,6 @@ class Fleet:
         return (
             f"the {settings} that task {call.task} declares will not apply; import the task where you submit or apply it"
             f" (`--tasks MODULE`), or set {missed} there"
-        )
-
-    def describe_unprotected_schedule(self, call: TaskTarget, body: ScheduleBody) -> str | None:
-        """Return a warning if only the workers know that a schedule's task is not idempotent.
-
-        A worker can prevent a retry. The checks of a new time or name read the stored schedule instead.
-        """
-        if body.manual or body.idempotent is not UNSET:
-            return None
-        if NOT_IDEMPOTENT not in self._task_defaults(call.task, body.pool, body.namespace):
-            return None
-        return (
-            f"task {call.task} declares idempotent=False, but the schedule does not, so a new time or name can repeat"
-            " its work; import the task where you apply it (`--tasks MODULE`), or set idempotent = false there"
         )
 
     def _task_defaults(self, task: str, pool: str, namespace: str) -> set[str]:

@@ -156,7 +156,7 @@ async def outdated_rerun() -> Rig:
     site.advance(3, work=True)
     async with serving(site.owner) as at:
         await at.ask(200, "POST /v1/enable", report, key=site.key())
-        await at.ask(200, "POST /v1/rerun/batch", {"run_ids": run_ids[:1]}, key=site.key())
+        await at.ask(200, "POST /v1/rerun/batch", {"run_ids": run_ids[:1], "may_have_run": True}, key=site.key())
         await at.ask(200, "POST /v1/rerun", {"run_id": run_ids[1]}, key=site.key())
     return at
 

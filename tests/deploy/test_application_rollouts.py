@@ -88,7 +88,7 @@ class Shop:
         (self.folder / "schedules.toml").write_text(
             "".join(
                 f'[[schedule]]\nnamespace = "shop"\nname = "{prefix}-{task}"\nmanual = true\ncall.task = "{task}"\n'
-                f'on_unknown = "prove"\nretry = {{ attempts = {ROLLOUTS + 1}, factor = 1 }}\n'
+                f"idempotent = true\nretry = {{ attempts = {ROLLOUTS + 1}, factor = 1 }}\n"
                 for task in TASKS
             )
         )

@@ -138,7 +138,7 @@ def test_jobs_that_outlast_the_limit_are_stopped_with_evidence(host):
     host.run("systemctl disable fencepost-worker")
     host.reboot()
     results = [finished(host, run) for run in runs]
-    assert [state for state, _ in results] == ["Quiesced", "Failed", "Failed", "Quiesced"]
+    assert [state for state, _ in results] == ["Quiesced"] * 4
     assert [attempt["exit_code"] for _, attempt in results[1:3]] == [-15, -9]
     for _, attempt in results:
         assert "stopped by a shutdown of its host" in attempt["evidence"]
@@ -191,7 +191,7 @@ def test_a_reboot_while_the_worker_is_stopped_gives_no_false_success(host):
     host.run("systemctl stop fencepost-worker && kill -0 $(cat /var/tmp/*.started)")
     host.reboot()
     results = [finished(host, run) for run in runs]
-    assert [state for state, _ in results] == ["Quiesced", "Failed", "Quiesced"]
+    assert [state for state, _ in results] == ["Quiesced"] * 3
     for _, attempt in results:
         assert "as at a shutdown of its host" in attempt["evidence"]
 

@@ -84,7 +84,7 @@ async def test_every_interface_shows_how_far_cancelled_work_got(
         await site.sign_in()
         assert in_console in await site.get(f"runs/{run_id}")
         assert ('name="succeeded"' in await site.get(f"act/rerun?run_id={run_id}")) is needs_override
-        assert ("Rerun 1 matching" in await site.get("act/rerun-all?state=Cancelled")) is not needs_override
+        assert ("Rerun 1 matching" in await site.get("act/rerun-all?state=Cancelled")) is (started is False)
 
 
 async def test_a_job_cancelled_before_it_is_due_never_started():

@@ -145,12 +145,11 @@ def test_a_second_ctrl_c_kills_all_work_and_leaves_nothing_to_attest(project, sy
         assert not list(filter(is_running, pids))
     with dev(project, "--tasks", "jobs", env=env) as (_, output), client_of(project) as client:
         wait_for_text(output, "console:", times=2)
-        isolated = "Failed" if system == "Linux" else "Quiesced"
-        states = {"hung": "Quiesced", "gil": "Quiesced", "cancelled": "Cancelled", "isolated": isolated}
+        states = {"hung": "Quiesced", "gil": "Quiesced", "cancelled": "Cancelled", "isolated": "Quiesced"}
         for name, state in states.items():
             wait_for_state(client.job(name, namespace="demo"), state)
         if system == "Linux":
-            wait_for_text(output, "demo/command Failed")
+            wait_for_text(output, "demo/command Quiesced")
         assert "Unknown" not in cli(project, "events")
     assert '"level"' not in output.read_text()
 

@@ -24,7 +24,7 @@ def test_an_escaped_process_is_killed_on_cancel_or_retry(tmp_path: Path) -> None
         f"for pid in $(cat {second}); do kill -0 $pid && echo $pid >> {alive_at_retry}; done; "
         f"{ESCAPE.format(pids=second)} {RECORD_LAUNCH}; sleep 600"
     )
-    more = "retry = { attempts = 2 }"
+    more = "idempotent = true\nretry = { attempts = 2 }"
     with running_cluster(tmp_path, voters=1) as cluster:
         cluster.apply(
             command_schedule("stopped", f"{ESCAPE.format(pids=first)} sleep 600", every="1h")

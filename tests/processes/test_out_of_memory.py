@@ -56,7 +56,7 @@ def cgroup():
 def test_only_a_kill_by_the_kernel_is_named(tmp_path, cgroup):
     def is_named(run_id, state):
         wait_for(state, lambda: made.json("show", run_id)["state"] == state)
-        wait_for("the report", lambda: state == "Failed" or made.json("show", run_id)["attempts"][0]["evidence"])
+        wait_for("the report", lambda: state == "Quiesced" or made.json("show", run_id)["attempts"][0]["evidence"])
         return "out-of-memory killer" in made.cli("show", run_id).stdout
 
     made = Cluster(tmp_path, voters=1).set_timing(**STABLE_OWNER)
@@ -69,7 +69,7 @@ def test_only_a_kill_by_the_kernel_is_named(tmp_path, cgroup):
         worker = app.start_worker(line)
         made.apply("".join(f"{head}\nname = '{name}'\n{target}\n" for name, target in TARGETS.items()))
         for name in ("grow-command", "grow-isolated", "kill-command"):
-            assert is_named(app.trigger(f"test/{name}"), "Failed") is name.startswith("grow")
+            assert is_named(app.trigger(f"test/{name}"), "Quiesced") is name.startswith("grow")
         for name in ("grow", "kill"):
             run_id = app.trigger(f"test/{name}")
             assert worker.wait(HANG_S) == -signal.SIGKILL

@@ -39,10 +39,10 @@ IN_FLIGHT = State("Cancelled", "Cancelled", "possibly_complete")
 GAVE_UP = State("Cancelled", "Cancelled", "stopped_early", "failed")
 INTERRUPTED = State("Quiesced", "Quiesced", "interrupted", "succeeded")
 INTERRUPTED_IN_FLIGHT = State("Quiesced", "Quiesced", "interrupted")
-TIMED_OUT = State("Pending", "Failed", "timeout")
+CUT_OFF = State("Quiesced", "Quiesced", "interrupted")
 TASKS = {
     "finishes": {"cancel": SUCCEEDED, "timeout": SUCCEEDED, "shutdown": SUCCEEDED},
-    "raises": {"cancel": GAVE_UP, "timeout": TIMED_OUT, "shutdown": State("Pending", "Failed", "raised")},
+    "raises": {"cancel": GAVE_UP, "timeout": CUT_OFF, "shutdown": CUT_OFF},
     "returns": {"cancel": POSSIBLY_COMPLETE, "timeout": INTERRUPTED, "shutdown": INTERRUPTED},
     "abandons": {"cancel": IN_FLIGHT, "timeout": INTERRUPTED_IN_FLIGHT, "shutdown": INTERRUPTED_IN_FLIGHT},
 }
@@ -78,7 +78,7 @@ EXPECTED = {
     Case("command", "returns", "cancel"): POSSIBLY_COMPLETE,
     Case("command", "returns", "timeout"): INTERRUPTED,
     Case("command", "raises", "cancel"): GAVE_UP,
-    Case("command", "raises", "timeout"): TIMED_OUT,
+    Case("command", "raises", "timeout"): CUT_OFF,
     Case("leaves-thread", "finishes", "timeout"): SUCCEEDED,
     Case("leaves-thread", "finishes", "none"): SUCCEEDED,
 }
@@ -140,11 +140,10 @@ def state_of(run):
 
 
 def assert_rerun_needs_override_only_after_success(cluster, runs):
-    for run in runs.values():
-        if run["state"] != "Pending":
-            needs_override = state_of(run) != GAVE_UP
-            plain = cluster.cli("rerun", run["run_id"])
-            assert (plain.returncode != 0, "--succeeded" in plain.stderr) == (needs_override,) * 2, plain.stderr
+    for case, run in runs.items():
+        needs_override = case.reaction != "raises"
+        plain = cluster.cli("rerun", run["run_id"])
+        assert (plain.returncode != 0, "--succeeded" in plain.stderr) == (needs_override,) * 2, plain.stderr
 
 
 def test_each_reaction_to_each_stop_request(tmp_path):

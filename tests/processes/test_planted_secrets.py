@@ -52,6 +52,8 @@ COMMAND = """
 namespace = "ops"
 name = "{name}"
 every = "1d"
+idempotent = true
+retry = {{ attempts = 1 }}
 command = {{ argv = {argv}, timeout = "3s", env = {{ TOKEN = {{ secret = "{secret}" }} }} }}
 """
 

@@ -48,7 +48,5 @@ def test_the_successor_has_only_the_idempotent_task_retried(tmp_path):
     finally:
         cluster.stop()
     assert sorted(starts.read_text().splitlines()) == ["harmless 1", "harmless 2", "payment 1", "undeclared 1"]
-    notes = events(cluster, "worker", "idempotent_not_declared")
-    assert [each["tasks"] for each in notes] == [["undeclared"]] * 2
     invalid = events(cluster, "worker", "invalid_task_setting")
     assert [each["why"].partition(",")[0] for each in invalid] == ["task mistyped has an invalid setting"] * 2

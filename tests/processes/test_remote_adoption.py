@@ -34,7 +34,7 @@ def test_another_worker_reports_its_result_and_enforces_cancellations_and_timeou
     expected = {
         "finishes": ("Succeeded", None),
         "cancelled": ("Cancelled", "stopped_early"),
-        "slow": ("Failed", "timeout"),
+        "slow": ("Quiesced", "interrupted"),
     }
     with running_cluster(tmp_path, made=cluster):
         cluster.apply(

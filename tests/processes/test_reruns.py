@@ -110,7 +110,7 @@ def long_command(folder):
 def test_a_bulk_rerun_leaves_a_payment_that_completed_after_its_timeout(shop):
     shop.start_worker()
     shop.submit("slow", "late", run_timeout=1)
-    shop.submit("patient", "cut", run_timeout=1)
+    shop.submit("patient", "cut", run_timeout=1, idempotent=True, retry={"attempts": 1})
     shop.wait_until(late="Quiesced", cut="Failed")
     assert "Quiesced work may be complete" in shop.do("rerun --namespace shop --ended-since 24h --run-timeout 1m")
     refused = shop.cli("rerun", "--namespace", "shop", "--state", "Quiesced")
@@ -219,7 +219,7 @@ def test_reruns_and_cancellations_work_after_a_rewind(shop):
     wait_for("the rewind", lambda: shop.cli("clock", "rewind").returncode == 0)
     assert "cancelled 3 runs" in shop.do("cancel --namespace shop")
     (shop.folder / "fixed").touch()
-    for each in shop.json("rerun", "--schedule", "test/flaky", "--ended-since", "1h"):
+    for each in shop.json("rerun", "--schedule", "test/flaky", "--ended-since", "1h", "--may-have-run"):
         shop.wait_for_run(each["run_id"], "Succeeded")
     count = launches(shop.folder, "flaky").total()
     wait_for("later occurrences", lambda: launches(shop.folder, "flaky").total() > count + 1)
@@ -240,8 +240,11 @@ def test_a_corrected_command_runs_for_each_failed_occurrence_in_order_with_its_d
         cluster.apply(schedules(f"{record} failed; exit 1"))
         wait_for("four failures", lambda: sum(run["state"] == "Failed" for run in cluster.runs()) == 4)
         cluster.apply(schedules(f"{record} loaded"))
-        assert "4 reruns would keep" in cluster.call("rerun", "--schedule", "test/load", "--dry-run").stderr
-        assert cluster.call("rerun", "--schedule", "test/load", "--current").returncode == 0
+        assert (
+            "4 reruns would keep"
+            in cluster.call("rerun", "--schedule", "test/load", "--may-have-run", "--dry-run").stderr
+        )
+        assert cluster.call("rerun", "--schedule", "test/load", "--may-have-run", "--current").returncode == 0
         wait_for("four reports", lambda: len(lines("reported")) == 4)
     assert lines("loaded") == sorted(lines("failed"))
     assert lines("reported") == [time for time, _key in map(str.split, lines("loaded"))]

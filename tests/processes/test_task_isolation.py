@@ -76,7 +76,7 @@ def finish_long_task(cluster, run_id):
 def test_forks_and_crashes_leave_the_worker_running_and_replaceable(cluster, command):
     cluster.start_voters()
     worker = start_worker(cluster, command)
-    assert attempt_in(cluster, trigger(cluster, "die", 'how = "segfault"'), "Failed")["exit_code"] == -11
+    assert attempt_in(cluster, trigger(cluster, "die", 'how = "segfault"'), "Quiesced")["exit_code"] == -11
     default = subprocess.check_output([sys.executable, "-c", "import gc; print(gc.get_threshold()[0])"], text=True)
     for task in ("pool", "isolated-pool"):
         assert attempt_in(cluster, trigger(cluster, task), "Succeeded")["evidence"].endswith(f" {default.strip()}")

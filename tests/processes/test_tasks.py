@@ -169,7 +169,7 @@ def test_tasks_are_routed_to_capable_workers_and_report_shutdowns_and_kills(tmp_
         terminated, killed = tmp_path / "told", tmp_path / "killed"
         with programs(cluster, jobs=WORK):
             wait_for("both copies", lambda: len(cluster.json("status")["workers"]) == 3)
-            cluster.apply(SCHEDULE.format(name="told", task="work", place=terminated))
+            cluster.apply(SCHEDULE.format(name="told", task="work", place=terminated) + "idempotent = true\n")
             assert cluster.cli("trigger", "test/told").returncode == 0
             wait_for("its start", lambda: begun(terminated))
         (tmp_path / "told.may-end").touch()

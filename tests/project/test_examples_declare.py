@@ -1,4 +1,4 @@
-"""An example that moves money, is required or is retried says whether a repeat is harmless."""
+"""An example that moves money declares `once`, and one that is retried says whether a repeat is harmless."""
 
 import ast
 import re
@@ -51,6 +51,6 @@ def test_scheduled_payments_declare_once():
 
 def test_examples_declare_idempotent():
     examples = [*tasks(), *schedules()]
-    risky = [each for each in examples if MONEY.search(each[1]) or each[2] & {"retry", "retry_on", "required"}]
-    assert {"README.md", "required-work.md", "shop.py", "schedules.toml"} <= {page for page, _, _ in risky}
+    risky = [each for each in examples if each[2] & {"retry", "retry_on"}]
+    assert {"retries-and-timeouts.md", "tasks.py"} <= {page for page, _, _ in risky}
     assert [(page, name) for page, name, keys in risky if "idempotent" not in keys] == []

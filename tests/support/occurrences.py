@@ -18,6 +18,8 @@ from tests.support.scans import ready_runs
 
 HOUR_MS = 3_600_000
 JOB = NAME | {"command": {"argv": ["pay"]}}
+HARMLESS = {"idempotent": True, "retry": {"attempts": 1}, "on_unknown": "hold"}
+"""The settings of work that may be repeated on request, but is never retried."""
 HOURLY = JOB | {"cron": "0 * * * *"}
 FIXED = {"command": {"argv": ["fixed"]}}
 REPORT = NAME | {"name": "report", "after": "tick", "command": {"argv": ["report"]}}

@@ -13,6 +13,7 @@ from fencepost.worker.protocol import Finish
 from tests.support import incident
 from tests.support.live_management import live_cluster
 from tests.support.management import decoded
+from tests.support.occurrences import HARMLESS
 
 
 class Shop:
@@ -30,6 +31,7 @@ class Shop:
         self.owner.clock.now_ms += 1
         namespace, _, job_id = name.partition("/")
         body = {"namespace": namespace, "id": job_id, "call": {"task": task}, "delay_ms": delay_ms}
+        body |= HARMLESS
         return decoded(self.post("/v1/jobs", body))["run_id"]
 
     def start(self, run_id, host="web-1"):

@@ -123,7 +123,7 @@ def use_additions_of_0_4(config):
         failed = {"task": "shop.charge", "ended_since": datetime.now(UTC) - timedelta(hours=1), **SHOP}
         assert {run.run_id for run in client.runs(**failed)} == {done.run_id, other.run_id}
         assert client.rerun_many(dry_run=True, **failed).matched == 2
-        assert len(client.rerun_many(prefix="Other", **failed).changed) == 1
+        assert len(client.rerun_many(prefix="Other", may_have_run=True, **failed).changed) == 1
         assert len(client.wait(other.run_id, WAIT_S).attempts) == 2
 
         client.submit("shop.charge", id="Later", args={"order": 10}, delay=3_600, **SHOP)

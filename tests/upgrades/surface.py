@@ -136,7 +136,10 @@ VERSION_11_COMMANDS = (
     *("show ops/salaries --json", "next ops/salaries --after 2037-01-01 -n 2 --explain --json"),
 )
 CORRECTED_DEFAULTS = {
-    "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
+    "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced --may-have-run",
+    "rerun --schedule ops/export --ended-since 1d": " --may-have-run",
+    "rerun --schedule ops/again --state Succeeded --succeeded --json": " --may-have-run",
+    "rerun --outstanding --dry-run --json": " --may-have-run",
 }
 """Options that select what a command did before the changelog's correction, so that its fields can be compared."""
 SPAN = {"from": "2026-01-03T00:00:00Z", "to": "2026-01-05T00:00:00Z"}

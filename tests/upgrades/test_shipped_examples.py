@@ -207,11 +207,13 @@ def test_scheduling_from_python(cluster, terminal):
     validate, preview, deploy = page.commands
     terminal.run(deploy.replace("--tasks billing", "--tasks earlier"))
     with terminal.background("fencepost worker --config worker.toml --tasks billing", stop=signal.SIGTERM):
-        assert terminal.run("python program.py") == "['Succeeded']\nSucceeded\n"
+        # From cluster version 12, the bulk rerun leaves a charge that declares nothing and may have had an effect.
+        is_rerun = cluster.json("status")["cluster_version"] < 12
+        assert terminal.run("python program.py") == f"['{'Succeeded' if is_rerun else 'Failed'}']\nSucceeded\n"
         terminal.run(validate)
         assert "billing/retired" in terminal.run(preview, exit_code=10)
         terminal.run(deploy)
-    assert effects(terminal)[:3] == ["charge 1", "charge 1", "report"]
+    assert effects(terminal)[: 2 + is_rerun] == ["charge 1"] * (1 + is_rerun) + ["report"]
     assert cluster.json("job", "show", f"shop/{job_id_in(submit)}")["state"] == "Scheduled"
     assert {(each["namespace"], each["name"], each["enabled"]) for each in cluster.json("schedules")} == {
         ("billing", "yearly", True),

@@ -4,12 +4,23 @@ Release 0.11.0 runs them too, so they use only what it had.
 """
 
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
+from fencepost.runner.schedule_spec import Retry
 from fencepost.worker.protocol import Interruption, Quiet
-from tests.support.checkpoint import owned_checkpoint
+from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.jobs import submit
 from tests.upgrades.scenario_steps import launch, pending_run
 
 WEEK_S = 7 * 86_400
+
+
+def cut_off_of_undeclared_work():
+    driver = owned_checkpoint(spec(retry=Retry(attempts=3)))
+    driver.finish(driver.admitted(), succeeded=False, reason="timeout", failure_kind="cut_off")
+
+
+def shutdown_of_idempotent_work():
+    driver = owned_checkpoint(spec(idempotent=True, retry=Retry(attempts=3)))
+    driver.finish(driver.admitted(), succeeded=False, reason="raised", exit_code=None, failure_kind="cut_off")
 
 
 def interrupt_idempotent_work(stop_cause):
@@ -31,6 +42,8 @@ def id_of_a_removed_job_is_submitted_again():
 
 
 SCENARIOS = {
+    cut_off_of_undeclared_work: [()],
+    shutdown_of_idempotent_work: [()],
     id_of_a_removed_job_is_submitted_again: [()],
     interrupt_idempotent_work: [("background",), ("hook",)],
 }

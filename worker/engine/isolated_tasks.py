@@ -21,7 +21,6 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.process_lock import has_task_exited
 from fencepost.worker.engine.record import CANCELLED, UNSTOPPED, Record
-from fencepost.worker.engine.retry_warnings import warn_of_stop_check, warn_of_undeclared_list
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import accept_arguments, forbid_unrequested_retry, log_if_failed, task_outcome
 from fencepost.worker.engine.task_exit import (
@@ -55,7 +54,6 @@ class _StoredResult(msgspec.Struct):
         reported: an error tracker in the process has received the failure.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
-        checked_for_stop: the task called `raise_if_cancelled`.
         finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
     """
 
@@ -67,7 +65,6 @@ class _StoredResult(msgspec.Struct):
     reported: bool = False
     signalled: bool = False
     saw_stop: bool = False
-    checked_for_stop: bool = False
     finished_mono_s: float = float("inf")
     possibly_completed: str = ""
     retry_in_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_RETRY_IN_MS)] | None = None
@@ -87,7 +84,6 @@ class _StoredRequest(msgspec.Struct):
     job_id: str | None = None
     dropped: str = ""
     has_retry_on: bool = False
-    is_last_attempt: bool | None = None
     idempotent: bool | None = None
     forbids_repeat: bool = False
 
@@ -181,7 +177,6 @@ class IsolatedTaskEngine:
     def _write_request(self, claim: Claim, target: TaskTarget, run: task_log.AttemptName, folder: Path) -> None:
         """Validate the arguments and create the task's request and marker files, unless the request exists. Raises Refused."""
         _, dropped = accept_arguments(self._tasks[target.task], target, run)
-        warn_of_undeclared_list(claim, run)
         try:
             module, setups, hooks = _required_imports(target.task)
         except Unfit as fault:
@@ -262,7 +257,6 @@ def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
     if request.forbids_repeat:  # also if the process left no result, or imported other code
         outcome = forbid_unrequested_retry(outcome)
     attempt = task_log.AttemptName(*key, request.task, request.job_id)
-    _warn_if_checked_for_stop(attempt, request, folder)
     if not outcome.succeeded and not ((stored := _read_result(folder)) and stored.logged):
         postponed = stored is not None and stored.postponed
         forbids_repeat = request.forbids_repeat or (stored is not None and stored.forbids_repeat)
@@ -270,15 +264,6 @@ def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
         is_reported = stored is not None and stored.reported
         log_if_failed(attempt, outcome, postponed=postponed, idempotent=idempotent, skip_trackers=is_reported)
     return outcome
-
-
-def _warn_if_checked_for_stop(attempt: task_log.AttemptName, request: _StoredRequest, folder: Path) -> None:
-    """Warn in the worker's log. The task's own process would do so on every attempt, and only in its output."""
-    is_under_false = request.forbids_repeat or request.idempotent is False
-    if not is_under_false or request.is_last_attempt is not False:
-        return
-    if (stored := _read_result(folder)) is not None and stored.checked_for_stop:
-        warn_of_stop_check(attempt)
 
 
 def isolated_outcome(record: Record, folder: Path) -> Outcome:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.worker.outcome import RESULT_LOST, Outcome
-from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE, WorkResult
+from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, KILL, PERMANENT, POSSIBLY_COMPLETE, WorkResult
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 
 
@@ -68,8 +68,6 @@ class Row(NamedTuple):
     verdicts: tuple[Verdict | None, Verdict | None, Verdict | None, Verdict | None]
 
 
-KILL: Final = "kill"
-"""The reported cause of a stop that nothing requested, as for lack of memory."""
 CAUSES: Final = (None, StopCause.CANCEL, StopCause.TIMEOUT, StopCause.SHUTDOWN)
 
 _ALL: Final = tuple(TARGET_KINDS)
@@ -167,6 +165,6 @@ def _failure_kind(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
         return None
     if observed.failure_kind is not None:
         return observed.failure_kind
-    # A shell's 137 or 143 is no signal here: any program can choose that status, and `on_exit_codes` decides about it.
+    # The owner adds `KILLED_EXIT_CODES`, because their meaning depends on the cluster version.
     is_killed = observed.exit_code is not None and observed.exit_code < 0
     return CUT_OFF if cause is not None or is_killed else None

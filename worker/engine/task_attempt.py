@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from fencepost.worker.engine import task_log
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
-from fencepost.worker.engine.retry_warnings import on_stop_check
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
@@ -49,7 +48,6 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,
-        _on_stop_check=on_stop_check,
     )
 
 
@@ -141,6 +139,9 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     outcome = apply_verdict(observed, "task", ending, cause)
     if outcome.failure_kind == RETRY_REQUESTED:
         outcome = replace(outcome, retry_request=_retry_request(result, cause))
+    if outcome.retry_request == AFTER_STOP and outcome.retry_after_ms is None:
+        # A subclass of `RetryLater` may have no delay. The owner would take it for an older `raise_if_cancelled`.
+        outcome = replace(outcome, retry_after_ms=0)
     return forbid_unrequested_retry(outcome) if result.forbids_repeat else outcome
 
 

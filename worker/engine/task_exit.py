@@ -153,7 +153,6 @@ class TaskExit:
                 "finished_mono_s": now_s,
                 "signalled": request.is_set or is_draining,
                 "saw_stop": request.has_reached_task,
-                "checked_for_stop": request.was_checked,
             }
         if self._tracker is not None:
             self._result = self._result.with_work_of(self._tracker)

@@ -24,7 +24,7 @@ from fencepost.worker.engine import task_log, task_result
 from fencepost.worker.engine.attempt_context import separate_context
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.validation_errors import hide_arguments
-from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, current_caller, stop_request
+from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, stop_request
 from fencepost.worker.withheld_secrets import WITHHELD
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
             if not is_async_only:
                 manager.__enter__()
                 entered.append(manager)
-        _begin_call(run)
+        _begin_call()
         called = True
         result = task_result.from_value(function())
     except BaseException as fault:  # noqa: BLE001 - even SystemExit stops only the task
@@ -90,7 +90,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
             else:
                 manager.__enter__()
             entered.append(manager)
-        _begin_call(run)
+        _begin_call()
         called = True
         result = task_result.from_value(await function())
     except BaseException as fault:  # noqa: BLE001 - cancellation is a result too
@@ -145,10 +145,9 @@ def cancel_async(body: "asyncio.Task[Any]", run: Run, tracker: "Tracker") -> Non
     cancel_after(_DELIVERY_TURNS if may_await_result else 0)
 
 
-def _begin_call(run: Run) -> None:
+def _begin_call() -> None:
     """Prepare to call the function, once all of its hooks are entered."""
     WITHHELD.withhold_again()  # a hook may have put the worker's secrets back into the environment
-    stop_request(run).caller = current_caller()  # lets `raise_if_cancelled` tell the function from its helper threads
 
 
 def _begin_hook_exit(run: Run) -> None:

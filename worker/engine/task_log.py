@@ -42,8 +42,8 @@ def describe_unrequested(
         detail = "; ".join(filter(None, (detail, _NOT_REPEATED)))
         if is_cut_off:
             return "interrupted", detail
-    if idempotent and is_cut_off:
-        return reason, detail  # it is retried whatever `retry_on` lists
+    if is_cut_off:
+        return reason, detail  # `retry_on` does not decide what follows
     return "permanent" if is_excluded else reason, detail
 
 

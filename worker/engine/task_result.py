@@ -66,8 +66,8 @@ class Result(NamedTuple):
         retry_in_ms: the delay of the `RetryLater` that it raised.
         postponed: it raised only `RetryLater`, and has an attempt left.
         retry_excluded: it is `permanent` only because of `retry_on`.
-        asked_for_retry: it raised only `RetryLater`, or the exception of `raise_if_cancelled`.
-        is_listed: it raised only those, or what an explicit `retry_on` lists.
+        asked_for_retry: it raised only `RetryLater`.
+        is_listed: it raised only that, or what an explicit `retry_on` lists.
         was_stopped: a stop request preceded its exception. The engine may know of one that the function did not.
         forbids_repeat: its task declares `idempotent=False`.
         stops_retries: it is idempotent and raised `PermanentError`. An interruption would be retried in spite of that.

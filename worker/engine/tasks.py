@@ -24,7 +24,6 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.process_lock import ProcessLock, has_holder_exited
 from fencepost.worker.engine.record import Limits
-from fencepost.worker.engine.retry_warnings import warn_of_undeclared_list
 from fencepost.worker.engine.running_calls import RunningCalls
 from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.signature import Signature
@@ -111,7 +110,6 @@ class TaskEngine:
             raise TemporarilyRefused(f"task {target.task} is not registered on this worker")
         run = build_run(claim, token, self._clock.wall_ms())
         arguments, dropped = accept_arguments(task, target, run)
-        warn_of_undeclared_list(claim, run)
         if task.is_async:
             self._watchdog.start()
         exits = SubprocessExits(self.calls.is_worker_stopping, self._sentinels, self.calls.count_hangups)

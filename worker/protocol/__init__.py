@@ -306,6 +306,10 @@ LISTED: Final = "listed"
 AFTER_STOP: Final = "after_stop"
 CUT_OFF: Final = "cut_off"
 """The `failure_kind` of work that was stopped at a point that it did not choose, and so may have had its effect."""
+KILL: Final = "kill"
+"""The `stop_cause` of a stop that nothing requested, as for lack of memory."""
+KILLED_EXIT_CODES: Final = (137, 143)
+"""What a shell or container exits with after SIGKILL and SIGTERM. The owner counts them as cut-offs."""
 
 
 class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
@@ -324,9 +328,9 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
         retry_in_ms: the delay that a task chose instead of the backoff.
         retry_excluded: it is `permanent` only because `retry_on` does not list it, or because the task declares
             `idempotent=False` and did not ask for a retry.
-        failure_kind: `retry_requested` if a task raised `RetryLater`, the exception of `raise_if_cancelled` or, without
-            a stop request, one that `retry_on` lists. `cut_off` if the work failed otherwise after a timeout, shutdown
-            or eviction, or a signal killed it. Absent for other failures and for webhooks.
+        failure_kind: `retry_requested` if a task raised `RetryLater` or, without a stop request, an exception that
+            `retry_on` lists. `cut_off` if the work failed otherwise after a timeout, shutdown or eviction, or a signal
+            killed it. Absent for other failures and for webhooks.
         forbids_repeat: the task declares `idempotent=False` and did not ask for a retry. This overrides
             `retry_excluded` unless the permit recorded that declaration.
         stop_cause: what cut the work short: `timeout`, `shutdown` or `kill`. It is shown to people, and decides nothing.

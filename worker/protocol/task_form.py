@@ -92,7 +92,7 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
 
     Attributes:
         defaults: the settings that it declares, such as `retry` or `required_within`, so that the owner can warn of
-            calls without them. A true `idempotent` is listed by that name, and a false one as `not_idempotent`.
+            calls without them. `idempotent` is listed only if it is true.
     """
 
     name: Name

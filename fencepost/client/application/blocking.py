@@ -406,7 +406,7 @@ class Client(BaseClient[ConnectionPool]):
             state: one or several; by default Failed. Quiesced runs, whose work may be complete, are then in `left`.
                 Pending, on its own, reopens nothing: it ends the wait of runs that are to be retried.
             permanent: also rerun tasks that raised `PermanentError`.
-            may_have_run: also rerun work with `idempotent=False` that may have had an effect.
+            may_have_run: also rerun work that is not idempotent and may have had an effect.
             dry_run: change nothing.
             progress: called with the result so far, after each batch.
 

@@ -428,11 +428,8 @@ class Operations:
         deadline_s = math.inf if timeout is None else mono_s() + to_seconds("timeout", timeout)
         run = interruptible_run()
         while True:
-            if run is not None and run.cancelled:
-                # Not `raise_if_cancelled`, which asks for a retry: a task does not choose this point as a safe one.
-                from asyncio import CancelledError  # noqa: PLC0415 - slow to import
-
-                raise CancelledError
+            if run is not None:
+                run.raise_if_cancelled()
             try:
                 status = (yield from self.retrier.read(call, deadline_s - mono_s())).value
             except Unavailable as error:

@@ -6,7 +6,7 @@ from msgspec import Raw, Struct, json
 
 from fencepost.client.application.argument_notes import misplaced_setting_notes
 from fencepost.worker.task_policy import listed_failures, policy_of
-from fencepost.worker.task_warnings import DECLARE_IDEMPOTENT, current_names, undeclared_tasks
+from fencepost.worker.task_warnings import current_names
 
 
 class _Call(Struct):
@@ -37,9 +37,6 @@ def task_notes(body: bytes, other_tasks: Collection[str] = ()) -> Iterator[str]:
     """Yield the notes on a valid apply's schedules, and on the imported tasks that they call or `other_tasks` names."""
     schedules = json.decode(body, type=_Definitions).schedules
     tasks = {*other_tasks, *called_tasks(body)}
-    if names := undeclared_tasks(tasks):
-        subject = "tasks" if names[1:] else "task"
-        yield f"idempotent is not declared by the {subject} {', '.join(names)}; {DECLARE_IDEMPOTENT}"
     for task in current_names():
         policy = policy_of(task)
         if task in tasks and policy.idempotent is False:

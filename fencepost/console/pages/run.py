@@ -8,7 +8,6 @@ from fencepost.client import api
 from fencepost.client.lost_hosts import cause_checks
 from fencepost.client.records import (
     IN_PROGRESS,
-    describe_earlier_effects,
     describe_unrequested_failure,
     describe_withdrawal,
     parameter_assignments,
@@ -55,7 +54,6 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         "fetched": fetched,
         "run": details,
         "withdrawal": describe_withdrawal(details),
-        "earlier_effects": describe_earlier_effects(details),
         "not_retried": describe_unrequested_failure(details),
         "period_note": describe_period(details),
         "cause_checks": cause_checks(details.attempts),

@@ -245,12 +245,14 @@ def _report_facts(
     accepts_host_proof = run.on_unknown == "prove"
     # A webhook's late success can make a waiting retry unnecessary. It must not cancel a rerun requested since.
     awaited = run.state is RunState.PENDING and n > run.reopened_after
+    # A notification is sent at least once, whatever its target.
+    by_default = commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT) and not run.is_notification
     return Facts(
         generation=commit.head.generation,
         worker=worker,
         accepts_host_proof=accepts_host_proof,
         idempotent=run.idempotent is True,
-        is_interruption=isinstance(report, Finish) and is_interruption(history.policy, report),
+        is_interruption=isinstance(report, Finish) and is_interruption(history.policy, report, by_default=by_default),
         awaited=awaited,
         version=commit.version,
     )

@@ -42,15 +42,15 @@ def judge_retry_list(commit: Commit, run: Run, *, declared: bool | None) -> str 
     return UNDECLARED if is_still_listed and task_forbids else OUTDATED
 
 
-def was_list_shortened(db: sqlite3.Connection, run: Run, schedule: Schedule) -> bool:
-    """Return whether a schedule under `false` has dropped a failure that a run of it still lists. For advice only.
+def was_list_shortened(run: Run, schedule: Schedule) -> bool:
+    """Return whether a schedule under `false` has dropped an exit code that a run of it still lists. For advice only.
 
     The likely reason is that this failure can follow an effect. Such a run keeps its retries if it seems to have been
     `false` all along, as every run does whose first permit was under `false` before cluster version 9.
     """
     if schedule.spec.idempotent is not False or not _was_edited(run, schedule):
         return False
-    own = _stored_list(db, run)
+    own = retried_exit_codes(run)
     return own is not None and not _is_still_listed(own, run, schedule)
 
 

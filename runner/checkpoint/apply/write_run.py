@@ -258,7 +258,7 @@ def _with_error_times(commit: Commit, run: Run, history: RunHistory) -> Run:
         return run
     if run.is_delivery or run.is_notification:
         return run  # endpoints and rules have conditions of their own
-    error = retried_error(reversed(history.current_attempts()))
+    error = retried_error(reversed(history.current_attempts()), commit.version)
     if error is None:
         return replace(run, first_error_ms=None, last_error_ms=None)
     if error.n != history.attempts[-1].n:

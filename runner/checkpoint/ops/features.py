@@ -202,5 +202,7 @@ class Feature(Enum):
     """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""
     UNRETRIED_LEFTOVERS = 12
     """An attempt that was interrupted because its background processes were killed is not retried, even if idempotent."""
+    NOT_IDEMPOTENT_BY_DEFAULT = 12
+    """Work that does not declare `idempotent` is interrupted when it is cut off, and a retiming does not repeat it."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""

@@ -7,9 +7,12 @@ from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.schedule_spec import ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
-SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {}
+SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
+    (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
+}
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 
 

@@ -4,22 +4,27 @@
 |-------------------------------------------------|-------------|-------------|-----------|
 | asks for a retry                                | retried     | by policy   | retried   |
 | fails in another way                            | not retried | by policy   | by policy |
-| is cut off, and has stopped                     | Quiesced    | by policy   | retried   |
+| is cut off, and has stopped                     | Quiesced    | Quiesced    | retried   |
 | is interrupted, or lost and then proved stopped | not retried | not retried | retried   |
 
 "By policy" means unless the worker reports it as permanent, or `on_exit_codes` leaves it out. An attempt that may be
 running is never repeated. `run_status` applies the limit on attempts, and cancellations.
 
+The default is never stored, because `false` would end the retries of the work's own failures. It decides only the state
+that a cut-off attempt gets when it is reported. One that was reported before cluster version 12 is Failed, and keeps its
+retry by policy, as does a notification's.
+
 A run's state is derived from these answers, so they read only what is fixed once an attempt has finished. Evidence that
 can still change, such as a late report, withdraws a retry instead (`apply.recheck`).
 
-Under `false`, not every request for a retry says that nothing was done:
+Not every request for a retry says that nothing was done:
 
-| The request                                            | Its retry | A rerun       |
-|--------------------------------------------------------|-----------|---------------|
-| predates the declaration, or rests on a list that does | withdrawn | has a caution |
-| follows a stop request, or rests on an undeclared list | stays     | has a caution |
-| any other                                              | stays     | is safe       |
+| The request                                                       | Its retry | A rerun       |
+|-------------------------------------------------------------------|-----------|---------------|
+| predates a declaration of `false`, or rests on a list that does   | withdrawn | has a caution |
+| is `RetryLater` without a stop request                            | stays     | is safe       |
+| is an exit code that is listed under `false`, without a cut-off   | stays     | is safe       |
+| any other                                                         | stays     | has a caution |
 """
 
 from collections.abc import Iterable
@@ -27,11 +32,13 @@ from typing import Final
 
 from msgspec import Struct
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT, NOT_STARTED, REFUSED
 from fencepost.runner.checkpoint.states.evidence import raised_after_stop
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
+from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import AFTER_STOP, BACKGROUND, CUT_OFF, EXPLICIT, PERMANENT, RETRY_REQUESTED, Finish
 
 NOT_IDEMPOTENT: Final = "not_idempotent"
@@ -54,6 +61,11 @@ class RepeatPolicy(Struct, frozen=True, gc=False):
 
     idempotent: bool | None = None
     retried_codes: frozenset[int] | None = None
+
+
+def is_not_idempotent(spec: ScheduleSpec, version: int) -> bool:
+    """Return whether a repeat of a definition's work counts as harmful, by its declaration or by default."""
+    return spec.idempotent is False or (spec.is_undeclared and Feature.NOT_IDEMPOTENT_BY_DEFAULT.is_in(version))
 
 
 def may_repeat(policy: RepeatPolicy, stopped: Attempt, current: Iterable[Attempt]) -> bool:
@@ -105,15 +117,19 @@ def may_have_had_effect(policy: RepeatPolicy, attempt: Attempt, *, is_list_short
     Only advice uses this, so it may differ between releases.
 
     Args:
-        is_list_shortened: the run's schedule no longer lists every failure that the run does.
+        is_list_shortened: the run's schedule no longer lists every exit code that the run does.
     """
-    if is_list_shortened and _asked_for_retry(policy, attempt) and _rests_on_list(attempt):
-        return True
+    if attempt.failure_kind == RETRY_REQUESTED:
+        if gave_up(attempt) or _rests_on_list(attempt):
+            return True  # an exception in `retry_on` is worth another try, but may follow an effect
+        if policy.idempotent is None:
+            return False
     if ran_without_asking(policy, attempt) or has_outdated_request(policy, attempt):
         return True
-    if _asked_for_retry(policy, attempt) and attempt.failure_kind == CUT_OFF:
-        return True  # it exited with a listed code after a stop request
-    return gave_up(attempt) or asked_by_undeclared_list(attempt)
+    if not _asked_for_retry(policy, attempt) or attempt.failure_kind == RETRY_REQUESTED:
+        return False
+    # It exited with a listed code, which is the only way in which a command can say that it did nothing.
+    return is_list_shortened or attempt.failure_kind == CUT_OFF
 
 
 def gave_up(attempt: Attempt) -> bool:
@@ -137,9 +153,14 @@ def _rests_on_list(attempt: Attempt) -> bool:
     return attempt.retry_request not in {EXPLICIT, AFTER_STOP}
 
 
-def is_interruption(policy: RepeatPolicy, finish: Finish) -> bool:
-    """Return whether a reported failure makes its attempt Quiesced, because Failed would read as "not done"."""
-    if policy.idempotent is not False or finish.succeeded or finish.failure_kind != CUT_OFF:
+def is_interruption(policy: RepeatPolicy, finish: Finish, *, by_default: bool) -> bool:
+    """Return whether a reported failure makes its attempt Quiesced, because Failed would read as "not done".
+
+    Args:
+        by_default: the work is not idempotent unless it says so.
+    """
+    is_harmful_to_repeat = policy.idempotent is False or (policy.idempotent is None and by_default)
+    if not is_harmful_to_repeat or finish.succeeded or finish.failure_kind != CUT_OFF:
         return False
     return not _is_listed_exit(policy, finish.exit_code)
 

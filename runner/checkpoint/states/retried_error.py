@@ -2,12 +2,14 @@
 
 from collections.abc import Iterable
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.repeats import gave_up
+from fencepost.worker.protocol import CUT_OFF
 
 
-def retried_error(newest_first: Iterable[Attempt]) -> Attempt | None:
+def retried_error(newest_first: Iterable[Attempt], version: int) -> Attempt | None:
     """Return the latest attempt that failed with an error, unless the task has raised `RetryLater` since.
 
     A lost or stopping worker shows nothing about the work, so its attempt is passed over.
@@ -17,7 +19,10 @@ def retried_error(newest_first: Iterable[Attempt]) -> Attempt | None:
             continue
         if attempt.postponed:
             return None
-        obeyed_shutdown = gave_up(attempt) and attempt.reason != "timeout"
+        # From this version, `raise_if_cancelled` is a cut-off instead of a request.
+        raised_after_stop = attempt.failure_kind == CUT_OFF and attempt.reason == "raised"
+        was_stopped = gave_up(attempt) or (raised_after_stop and Feature.NOT_IDEMPOTENT_BY_DEFAULT.is_in(version))
+        obeyed_shutdown = was_stopped and attempt.reason != "timeout"
         if not obeyed_shutdown:
             return attempt
     return None

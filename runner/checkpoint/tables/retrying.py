@@ -6,6 +6,7 @@ import sqlite3
 from collections.abc import Collection, Iterator
 from typing import Final, Literal
 
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.states.retried_error import retried_error
 from fencepost.runner.checkpoint.tables import queries
@@ -61,7 +62,7 @@ def latest_error(db: sqlite3.Connection, group: str) -> tuple[Run, Attempt] | No
     run = queries.run(db, row[0])
     assert run is not None, "found in the same read"
     newest_first = queries.attempts_where(db, "run_id = ? ORDER BY n DESC", (run.run_id,))
-    error = retried_error(newest_first)
+    error = retried_error(newest_first, VERSION)
     return None if error is None else (run, error)
 
 

@@ -445,8 +445,8 @@ _NOT_DELETED: Final = "IFNULL(deleted_ms, -1) < 0"
 """SQL: `deleted_ms IS NULL`, spelled such that its indexes cannot change the plan, and so the order, of another query."""
 LIVE_SCHEDULE: Final = f"{IS_SCHEDULE} AND {_NOT_DELETED}"
 LIVE_DEFINITION: Final = f"{NOT_JOB} AND {_NOT_DELETED}"
-PAYMENT_OF_SET: Final = f"{LIVE_SCHEDULE} AND set_name IS NOT NULL AND {SPEC_NOT_IDEMPOTENT}"
-"""SQL: the schedule belongs to a named set, and is not idempotent."""
+PAYMENT_OF_SET: Final = f"{LIVE_SCHEDULE} AND set_name IS NOT NULL AND json_extract(spec, '$.idempotent') IS NOT 1"
+"""SQL: the schedule belongs to a named set, and is not declared idempotent."""
 
 # Occurrences per run state, stored because counting them would scan all retained runs.
 # `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
@@ -501,7 +501,7 @@ _INDEXES: Final = (
         f"CREATE INDEX schedules_by_work_key ON schedules (namespace, {WORK_KEY}, ({SPEC_NOT_IDEMPOTENT}), {PLACEMENT})"
         f" WHERE {LIVE_SCHEDULE}"
     ),
-    f"CREATE INDEX payments_of_set ON schedules (set_name, {WORK_KEY}, namespace) WHERE {PAYMENT_OF_SET}",
+    f"CREATE INDEX work_of_set ON schedules (set_name, {WORK_KEY}, namespace) WHERE {PAYMENT_OF_SET}",
     f"CREATE INDEX schedules_by_bare_name ON schedules (name, set_name, namespace) WHERE {LIVE_SCHEDULE}",
     # Its last column makes it a covering index.
     (

@@ -9,6 +9,7 @@ from typing import Final
 from fencepost.runner.checkpoint.tables import schema
 
 RETIRED_INDEXES: Final = (
+    "payments_of_set",
     "runs_abandoned",
     "runs_beside",
     "runs_failed",

@@ -57,7 +57,7 @@ def find_similar_ids(
 
     Args:
         wanted: definitions, each with the digests under which an earlier release may have stored its target.
-        set_name: schedules that are not idempotent come first, and among equals the unpaused ones of this set.
+        set_name: schedules that declare `idempotent = false` come first, and among equals the unpaused ones of this set.
         any_times: the namespace and work are enough.
     """
     by_work = [(_encode_work(spec), spec) for spec, _ in wanted]
@@ -105,9 +105,9 @@ def find_payment_elsewhere(
     namespaces: Collection[str] | None,
     limit: int,
 ) -> list[str]:
-    """Return a set's schedules that are not idempotent, and do the work of a definition in another of `namespaces`."""
+    """Return a set's schedules that do a definition's work in another of `namespaces`, unless declared idempotent."""
     same_work = (
-        f"SELECT schedule_id FROM {_EACH_WANTED} payments_of_set WHERE {PAYMENT_OF_SET} AND set_name = :set_name"
+        f"SELECT schedule_id FROM {_EACH_WANTED} work_of_set WHERE {PAYMENT_OF_SET} AND set_name = :set_name"
         f" AND {WORK_KEY} = {work_key(_KEY)} AND {_IS_VISIBLE} AND {_NOT_IGNORED}"
     )
     # Unlike `!=`, two ranges pass over the definition's own namespace without reading it.

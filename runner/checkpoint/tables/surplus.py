@@ -1,8 +1,9 @@
-"""Decides whether an occurrence under `idempotent = false` is *surplus*: a retiming would repeat its period's work.
+"""Decides whether an occurrence that is not idempotent is *surplus*: a retiming would repeat its period's work.
 
 The owner counts a period's occurrences when it checks the edit, and the retimed schedule stores the result as a
 `ServedPeriod`. That also applies to its dependants, which share its times. Each schedule's own history then decides.
-No check of the cluster version is needed, because only `Feature.SERVED_PERIODS` stores such a period.
+No check of the cluster version is needed, because only `Feature.SERVED_PERIODS` stores such a period, and
+each period says whether it guards work that declares nothing.
 """
 
 import sqlite3
@@ -40,7 +41,7 @@ _UNFINISHED: Final = tuple(state.value for state in RunState if state not in TER
 
 def may_be_surplus(schedule: Schedule, at_ms: int) -> bool:
     """Return False if the schedule's row alone rules it out, which spares an ordinary occurrence the queries."""
-    if schedule.spec.idempotent is not False:
+    if schedule.spec.idempotent is not False and not schedule.spec.is_undeclared:
         return False
     return isinstance(schedule.spec.trigger, After) or any(each.covers(at_ms) for each in schedule.served_periods)
 
@@ -50,7 +51,7 @@ def is_surplus(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: in
     if not may_be_surplus(schedule, at_ms):
         return False
     upstreams = list(_upstreams_of(db, schedule))
-    covering = [period for period in _periods_of(schedule, upstreams) if period.covers(at_ms)]
+    covering = [period for period in _guarding_periods(schedule, upstreams) if period.covers(at_ms)]
     root = upstreams[-1] if upstreams else schedule
     if not covering or at_ms in at_times(root.spec.trigger):
         return False
@@ -63,7 +64,7 @@ def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at
     """Return whether a dependant's occurrence would be surplus once its skipped upstream can no longer be forced."""
     if not may_be_surplus(schedule, at_ms):
         return False
-    periods = _periods_of(schedule, list(_upstreams_of(db, schedule)))
+    periods = _guarding_periods(schedule, list(_upstreams_of(db, schedule)))
     return any(period.covers(at_ms) and _may_have_run_in(db, head, schedule, period) for period in periods)
 
 
@@ -73,13 +74,17 @@ def periods_covering(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
 
 
 def counterparts(
-    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int
+    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, only_guarded: bool = False
 ) -> Iterator[tuple[str, int, int]]:
     """Yield the schedule ID and inclusive span of the occurrences that a retiming has made the same work as these.
 
     After a move from 06:00 to 07:00, each of that day's two occurrences is the other's counterpart.
+
+    Args:
+        only_guarded: leave out the periods that the schedule may repeat.
     """
-    for period in _periods_of(schedule, list(_upstreams_of(db, schedule))):
+    find_periods = _guarding_periods if only_guarded else _periods_of
+    for period in find_periods(schedule, list(_upstreams_of(db, schedule))):
         if period.until_ms <= period.from_ms:
             continue  # the edit added no occurrence
         if period.start_ms <= last_ms and first_ms < period.from_ms:
@@ -93,10 +98,13 @@ def periods_to_skip(db: sqlite3.Connection, head: Head, chain: Sequence[Schedule
     """Return the periods whose coming occurrences a schedule, or one of the upstreams after it in `chain`, would skip."""
     found = []
     for index, schedule in enumerate(chain):
-        if schedule.spec.idempotent is False:
-            coming = (each for each in _periods_of(schedule, chain[index + 1 :]) if each.until_ms > head.now_ms)
-            found += [each for each in coming if _may_have_run_in(db, head, schedule, each)]
+        coming = (each for each in _guarding_periods(schedule, chain[index + 1 :]) if each.until_ms > head.now_ms)
+        found += [each for each in coming if _may_have_run_in(db, head, schedule, each)]
     return found
+
+
+def _guarding_periods(schedule: Schedule, upstreams: Sequence[Schedule]) -> Iterator[ServedPeriod]:
+    return (period for period in _periods_of(schedule, upstreams) if period.guards(schedule.spec))
 
 
 def _periods_of(schedule: Schedule, upstreams: Sequence[Schedule]) -> Iterator[ServedPeriod]:

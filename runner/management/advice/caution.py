@@ -253,7 +253,7 @@ def _own_attempts(evidence: Evidence) -> Iterator[ReasonForm]:
 def _code_of(attempt: Attempt) -> str:
     if attempt.state is AttemptState.SUCCEEDED:
         return "attempt_succeeded"
-    if attempt.reason == INTERRUPTED and attempt.started_ms is not None:  # as by a timeout under `idempotent = false`
+    if attempt.reason == INTERRUPTED and attempt.started_ms is not None:  # as by a timeout
         return "attempt_interrupted"
     if attempt.state is not AttemptState.FAILED:
         return "attempt_lost"

@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.apply.retry_lists import was_list_shortened
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.once import stamp_of
@@ -72,8 +73,8 @@ def caution_reasons_besides_attempts(db: sqlite3.Connection, run: Run) -> Cautio
 
 
 def caution_reasons_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> CautionReasons:
-    """Return the doubt that these attempts of a run raise, if it is under `idempotent = false`."""
-    if effective_idempotent(run, commit.cache.schedule_of(run).spec) is not False:
+    """Return the doubt that these attempts of a run raise, if it is not idempotent."""
+    if not is_harmful_to_repeat(commit, run):
         return CautionReasons()
     return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts)))
 
@@ -113,7 +114,7 @@ def _evidence_of_rows(
     return replace(
         evidence,
         is_forced=run.backlog == "forced",
-        effects=() if run.is_delivery else _effects(db, head, schedule, run, attempts),
+        effects=() if run.is_delivery else _effects(head, schedule, run, attempts),
         is_idempotent=_is_idempotent(run, schedule),
         may_be_delivered=may_have_been_delivered(db, run),
     )
@@ -199,8 +200,17 @@ def is_in_doubt(commit: Commit, run: Run) -> bool:
 
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
     """Return whether a bulk rerun passes over a run, because it is not idempotent and may have had an effect."""
-    is_not_idempotent = effective_idempotent(run, commit.cache.schedule_of(run).spec) is False
-    return is_not_idempotent and bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
+    return is_harmful_to_repeat(commit, run) and bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
+
+
+def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:
+    """Return whether a run is not idempotent, by a declaration or by default."""
+    schedule = commit.cache.schedule_of(run)
+    if effective_idempotent(run, schedule.spec) is False:
+        return True
+    if run.is_delivery or run.is_notification:
+        return False
+    return commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT) and not _is_idempotent(run, schedule)
 
 
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:
@@ -209,20 +219,18 @@ def _is_idempotent(run: Run, schedule: Schedule) -> bool:
 
 
 def _cached_effects(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
-    return _effects(commit.cache.db, commit.head, commit.cache.schedule_of(run), run, attempts)
+    return _effects(commit.head, commit.cache.schedule_of(run), run, attempts)
 
 
 def _stored_effects(db: sqlite3.Connection, run: Run) -> list[Attempt]:
-    return _effects(db, queries.head(db), _schedule(db, run.schedule_id), run, queries.attempts(db, run.run_id))
+    return _effects(queries.head(db), _schedule(db, run.schedule_id), run, queries.attempts(db, run.run_id))
 
 
-def _effects(
-    db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]
-) -> list[Attempt]:
+def _effects(head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
     if lost_work.never_launched(head, attempts):
         return []
     policy = repeat_policy(run)
-    is_shortened = was_list_shortened(db, run, schedule)
+    is_shortened = was_list_shortened(run, schedule)
     return [attempt for attempt in attempts if may_have_had_effect(policy, attempt, is_list_shortened=is_shortened)]
 
 

@@ -1,4 +1,4 @@
-"""Warns that work under `idempotent = false` gets a manual run and another run in one period. Every search is bounded.
+"""Warns that work that is not idempotent gets a manual run and another run in one period. Every search is bounded.
 
 It only warns, because a manual run may be meant as an extra one.
 """
@@ -16,7 +16,6 @@ from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
-from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -26,7 +25,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.manual_params import has_default_params, has_same_params
 from fencepost.runner.management.advice.manual_period import LocalTime, ManualPeriod
-from fencepost.runner.management.advice.repeat_evidence import MAX_DEPENDANTS
+from fencepost.runner.management.advice.repeat_evidence import MAX_DEPENDANTS, is_harmful_to_repeat
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting, resolve_waiting_command
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.planning import moves
@@ -67,7 +66,7 @@ def warn_of_second_run(commit: Commit, period: ManualPeriod, *, makes_up: bool) 
         makes_up: the run may do the work of an undone occurrence, so the period's other occurrences are no repeats.
     """
     db, schedule, run = commit.tables, period.schedule, period.run
-    if not period.has_calendar or effective_idempotent(run, schedule.spec) is not False:
+    if not period.has_calendar or not is_harmful_to_repeat(commit, run):
         return None
     occurrences: list[_Other] = []
     if not makes_up:
@@ -104,7 +103,7 @@ def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
     examined = set()
     for summary in islice(filter(_may_do_work, nearby_runs.manual(db, schedule.schedule_id, 0)), MAX_NEARBY):
         run = queries.run(db, summary.run_id)
-        if run is None or effective_idempotent(run, schedule.spec) is not False:
+        if run is None or not is_harmful_to_repeat(commit, run):
             continue
         period = ManualPeriod(db, schedule, run)
         if not period.has_calendar or period.period in examined:

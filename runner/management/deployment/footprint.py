@@ -45,7 +45,7 @@ def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery)
     work = frozenset({work_identity_of(spec), *(identity_of(spec, digest) for digest in digests_of(spec))})
     # A copy is refused or warned about only if it is new, and one of the two is not idempotent. Others get a note,
     # which is not worth a wait, because the next apply of either prints it too.
-    if spec.idempotent is False and row is None:
+    if (spec.idempotent is False or spec.is_undeclared) and row is None:
         return Footprint(exclusive=name | work)
     return Footprint(exclusive=name, shared=work)
 

@@ -215,7 +215,7 @@ def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:
     repeat = "is due" if caution.schedule in skipped else "will run"
     problem = (
         f"ran or may have run at {caution.old_time}, and {repeat} again in the same period."
-        f" Under idempotent = false, {names} will skip {times}, which then pages as outstanding"
+        f" Unless declared idempotent, {names} will skip {times}, which then pages as outstanding"
     )
     purpose = "to leave it out without a page"
     if caution.other is None:
@@ -232,9 +232,7 @@ def _word_next_period(caution: Caution) -> _Wording:
     if not caution.skipped:
         fix = "if the job works out its date in another way, such as in UTC, check that it does not repeat its work"
         return _Wording(problem, fix, fix)
-    problem += (
-        f", but under idempotent = false, {_list_names(caution.skipped)} will skip it, which then pages as outstanding"
-    )
+    problem += f", but unless declared idempotent, {_list_names(caution.skipped)} will skip it, which then pages as outstanding"
     name, last = caution.skipped[0], caution.last_skipped or None
     backfill = ActionForm(verb="backfill", schedule=name, first=caution.new_time, last=last, force=True)
     fix = backfill.advise_in_clause("if the job uses its local date, then once it has been skipped")

@@ -81,7 +81,7 @@ def _describe_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: 
         impact = "It may never have run. It holds no slot and will not be retried: attest it, then rerun or resolve it."
     elif all(attempt.released for attempt in uncertain):
         source = "job" if run.is_job else "schedule"
-        action = "" if is_outstanding(run) or run.idempotent is False else " and needs no action"
+        action = "" if is_outstanding(run) or not run.idempotent else " and needs no action"
         impact = f"Its {source} releases Unknown runs, so it holds no slot{action}. It will not be retried."
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
@@ -261,7 +261,7 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
         )
         verify = "Verify that every process and any external work started by the task has stopped."
         # After a release, the next run could repeat an effect that is still under way, and nobody would have to check.
-        may_release = run.on_unknown == "hold" and run.idempotent is not False
+        may_release = run.on_unknown == "hold" and run.idempotent
         return f"{later} {verify}" if may_release else verify
     if all(map(_is_proved_stopped, uncertain)):
         if run.kind != "pod":

@@ -35,7 +35,7 @@ from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpe
 
 MAX_COUNTED: Final = 2_000
 """How many runs or days are counted to project the remaining `max_runs`."""
-_SURPLUS: Final = "its period ran or may have run at an earlier time, and idempotent = false forbids a repeat"
+_SURPLUS: Final = "its period ran or may have run at an earlier time, and the work is not idempotent"
 _MAY_HAVE_ENDED: Final = "only if `max_runs` is not reached by then, which is too far ahead to count"
 DAY_MS: Final = 86_400_000
 MINUTE_MS: Final = 60_000

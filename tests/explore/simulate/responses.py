@@ -51,7 +51,8 @@ def _without_advice(value: Any) -> Any:
     if isinstance(value, list):
         return [_without_advice(each) for each in value]
     if isinstance(value, dict):
-        return {key: _without_advice(each) for key, each in value.items() if key not in {"action", "actions"}}
+        advice = {"action", "actions", "needs_single_rerun"}
+        return {key: _without_advice(each) for key, each in value.items() if key not in advice}
     return value
 
 
@@ -111,6 +112,7 @@ class ResponseChecker:
             document["detail"] = document["detail"].removesuffix(STORED_HINT)  # `again`, in words
         document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
         document = _without_advice(document)
+        document.get("cautions", []).sort(key=json.dumps)  # a retry lists the stored ones first
         if mutation.key in self.spent:
             self._world.checker.expect(
                 "status" in document or not was_spent,

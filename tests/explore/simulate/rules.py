@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine.outcome_table import StopCause
+from tests.explore.simulate.bank.accounts import DEFAULT_SINCE
 
 if TYPE_CHECKING:
     from tests.explore.simulate.rows import Rows
@@ -72,7 +73,7 @@ class AttemptRules:
         self._expect(needs_nobody, f"{key} is Quiesced by an exit, and its run waits for a human")
 
     def _check_cut_off(self, key: Key) -> None:
-        """Check that a failure is Quiesced only under `false`, and only after a shutdown or a signal stopped its work."""
+        """Check that a failure is Quiesced only if it is not idempotent, and only after a shutdown or a signal stopped its work."""
         work, run = self._rows._world.work_of(key), self._rows.runs[key[0]]
         fits = work is not None and not work.alive and work.exit_code not in {None, 0}
         fits = fits and (work.cause is not None or work.exit_code < 0)
@@ -81,7 +82,8 @@ class AttemptRules:
             run["idempotent"],
             self._rows.schedules[run["schedule_id"]]["spec"].get("idempotent"),
         }
-        self._expect(is_under_false, f"{key} is Quiesced after a failure, and its run is not under `false`")
+        is_default = run["idempotent"] is None and self._rows._world.checker.version >= DEFAULT_SINCE
+        self._expect(is_under_false or is_default, f"{key} is Quiesced after a failure, and its run may be repeated")
 
     def _expect(self, condition: object, message: str) -> None:
         self._rows._expect(condition, message)

@@ -17,7 +17,7 @@ from tests.explore.simulate.simulate import saved_plan
 
 RETRIES = {
     "bank_reply_is_lost": {"false, last launch failed": 4},
-    "bank_charge_is_cut_off": {"false, last launch stopped": 1, "true, last launch stopped": 1},
+    "bank_charge_is_cut_off": {"false, last launch failed after a stop request": 1, "true, last launch stopped": 1},
     "bank_worker_is_killed": {"true, last launch killed": 3},
     "bank_task_outlasts_its_timeout": {"true, last launch returned after a stop request": 1},
     "bank_lost_attempt_is_falsely_attested": {"true, last launch falsely attested": 2},
@@ -51,6 +51,16 @@ def test_a_second_payment_is_a_violation_if_either_launch_was_under_false(settin
     bank = Bank((violations := []).append)
     for idempotent in settings:
         bank.stopped(pay(bank, idempotent), "failed")
+    assert [each.partition(":")[0] for each in violations] == ["invariant 32"] * is_violation
+
+
+@pytest.mark.parametrize(
+    ("version", "ending", "is_violation"), [(12, "stopped", True), (12, "failed", False), (11, "stopped", False)]
+)
+def test_work_that_declares_nothing_may_pay_again_only_after_its_own_failure(version, ending, is_violation):
+    bank = Bank((violations := []).append, version=lambda: version)
+    bank.stopped(pay(bank, None), ending)
+    pay(bank, None)
     assert [each.partition(":")[0] for each in violations] == ["invariant 32"] * is_violation
 
 

@@ -181,7 +181,8 @@ def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, vi
 def test_oracle_detects_the_false_timeouts_of_release_0_3_0(monkeypatch, name, value, behaviour, violation):
     (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
     job = submit.args[1] | {"kind": "async", "script": [behaviour], "timeout_s": 12, "attempts": 3}
-    plan = Plan(0, "jobs", actions=(Action(1, "submit", ("a", job, False)), Action(60, "attest", ())))
+    # From version 12, a cut-off is never retried, which would hide the first fault.
+    plan = Plan(0, "jobs", version=11, actions=(Action(1, "submit", ("a", job, False)), Action(60, "attest", ())))
     with logs_silenced():
         assert run_plan(plan).violations == []
         monkeypatch.setattr(f"fencepost.worker.engine.{name}", value)

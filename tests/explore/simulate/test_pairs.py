@@ -275,7 +275,7 @@ def test_oracle_detects_a_missing_warning(name, monkeypatch):
 def test_a_restore_excuses_nothing_that_preceded_it(state, retiming, violation, monkeypatch):
     monkeypatch.setattr(Outcome, "has_warned", False)
     next_day = Action(0, "wait", (70,)), Action(0, "outage", (timetable.DAY_S,)), Action(0, "wait", (40,))
-    assert violation in "\n".join(run(pair_plan(state, retiming, *next_day, "restore")).violations)
+    assert violation in "\n".join(run(pair_plan(state, retiming, *next_day, "restore", idempotent=True)).violations)
 
 
 def test_oracle_detects_a_change_that_nobody_asked_for(monkeypatch):

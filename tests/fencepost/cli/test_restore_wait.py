@@ -67,7 +67,7 @@ def run_after_restore(state, line, *, is_retried_elsewhere=False, **timing):
         ("running", ATTEST_RESTORED, "attested 1 restored run"),
         ("failed", "rerun {run} --force", "Pending"),
         ("failed", "rerun {run} --force --key {key}", "Pending"),
-        ("failed", "rerun --schedule demo/pay --force", "queued 1 rerun"),
+        ("failed", "rerun --schedule demo/pay --force --may-have-run", "queued 1 rerun"),
         ("absent", "backfill demo/pay --from {at} --to {at} --force", "may already have run"),
         ("absent", "backfill demo/pay --from {at} --to {at} --force --dry-run", "may already have run"),
     ],

@@ -68,10 +68,14 @@ def test_outside_one_set_a_copy_gets_a_warning_that_strict_refuses(site, first, 
     assert payments_at(site, 1) == 1
 
 
-@pytest.mark.parametrize("settings", [{}, {"idempotent": True}])
-def test_other_work_gets_a_note(site, settings):
-    site.deploy(file=[hourly("old", "pay", **settings)], options=SHOP)
-    assert f"note: {COPY}" in site.deploy(file=[hourly("new", "pay", **settings)], options=f"{SHOP} --strict")
+def test_idempotent_work_gets_a_note(site):
+    site.deploy(file=[hourly("old", "pay", idempotent=True)], options=SHOP)
+    assert f"note: {COPY}" in site.deploy(file=[hourly("new", "pay", idempotent=True)], options=f"{SHOP} --strict")
+
+
+def test_a_copy_of_work_that_declares_nothing_is_refused(site):
+    site.deploy(file=[hourly("old", "pay")], options=SHOP)
+    assert COPY in site.refused(SHOP, file=[hourly("new", "pay")])
 
 
 @pytest.mark.parametrize(
@@ -123,9 +127,9 @@ def test_a_dependant_is_paused_with_an_upstream_that_the_copy_does_not_share(sit
 
 @pytest.mark.parametrize("enabled", ["old", "blue"])
 def test_enabling_one_of_two_copies_warns_while_the_other_is_enabled(site, enabled):
-    site.deploy(file=[hourly("blue", "load"), payment("old", after="blue")], options=SHOP)
+    site.deploy(file=[hourly("blue", "load", idempotent=True), payment("old", after="blue")], options=SHOP)
     site.cli(f"disable demo/{enabled}")
-    site.deploy(file=[hourly("green", "load"), payment("new", after="green")], options=SHOP)
+    site.deploy(file=[hourly("green", "load", idempotent=True), payment("new", after="green")], options=SHOP)
     output = site.cli(f"enable demo/{enabled}")
     assert "demo/old: does the same work at the same times as demo/new" in output
     assert "demo/blue: does" not in output, "that work is idempotent"

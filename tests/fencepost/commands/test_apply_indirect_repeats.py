@@ -22,7 +22,10 @@ def site(tmp_path):
 
 def deploy_chain(site, times, *, idempotent=False):
     site.deploy(file=[hourly("load", **times)], options="--set data")
-    site.deploy(file=[hourly("check", after="load"), hourly("pay", after="check", idempotent=idempotent)], options=SHOP)
+    site.deploy(
+        file=[hourly("check", after="load", idempotent=True), hourly("pay", after="check", idempotent=idempotent)],
+        options=SHOP,
+    )
 
 
 def test_only_the_apply_that_makes_an_upstream_hourly_warns(site):

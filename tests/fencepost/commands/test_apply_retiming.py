@@ -1,4 +1,4 @@
-"""Moving a daily job to another hour, with the advice that `apply` and `why` print. Hour 24 is the second midnight."""
+"""Moving a daily, idempotent job to another hour, with the advice that `apply` and `why` print. Hour 24 is the second midnight."""
 
 from contextlib import nullcontext
 
@@ -9,7 +9,7 @@ from tests.support.occurrences import at
 
 
 def daily(hour, name="tick", **settings):
-    return hourly(name, "pay", cron=f"0 {hour} * * *", **settings)
+    return hourly(name, "pay", cron=f"0 {hour} * * *", idempotent=True, **settings)
 
 
 @pytest.fixture

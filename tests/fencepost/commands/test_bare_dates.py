@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.errors import Exit
 from tests.support.item_commands import command_of
+from tests.support.occurrences import HARMLESS
 from tests.support.required import BANK, Site, schedule, site_with
 
 DAY = 24 * 60
@@ -103,7 +104,7 @@ async def test_a_day_with_too_many_occurrences_to_list_still_warns_and_does_not_
 @pytest.mark.parametrize("command", ["rerun", "rerun --dry-run", "resolve --done --because paid"])
 @pytest.mark.parametrize("until", ["2026-01-02", "today"])
 async def test_a_bulk_action_names_the_runs_that_differ(command, until):
-    site = await site_with(schedule(cron="0 6 * * *"))
+    site = await site_with(schedule(cron="0 6 * * *", **HARMLESS))
     first, second = (site.fail(site.due(day * DAY + 6 * 60)) for day in range(2))
     printed = await site.cli(f"{command} --namespace demo --since 2026-01-01 --until {until}")
     assert (printed.code, first in printed.out, second in printed.out) == (Exit.DONE, True, False)

@@ -86,7 +86,7 @@ def test_a_pause_does_not_excuse_an_occurrence_that_was_already_missing(site):
     site.finish(site.block(1), succeeded=False)
     site.advance(1.5)
     site.cli("disable demo/payout")
-    site.cli("rerun --schedule demo/tick")
+    site.cli("rerun --schedule demo/tick --may-have-run")
     assert paid(site) == []
     assert "not_succeeded" in site.cli("runs --schedule demo/payout")
     follow_enable(site)
@@ -106,7 +106,7 @@ def test_a_rerun_neither_names_nor_starts_a_resolved_occurrence(site):
     site.deploy(file=[LOAD, PAYOUT])
     site.finish(site.block(1), succeeded=False)
     site.cli(f"resolve demo/payout --from {at(1)} --to {at(1)} --done --because 'paid by hand'")
-    assert "dependant" not in site.cli("rerun --schedule demo/tick")
+    assert "dependant" not in site.cli("rerun --schedule demo/tick --may-have-run")
     assert paid(site) == []
 
 
@@ -129,7 +129,9 @@ def test_a_plain_backfill_leaves_what_the_overlap_policy_skipped(site):
     assert paid(site) == [1]
 
 
-@pytest.mark.parametrize("options", ["--schedule demo/tick --dry-run", "--schedule demo/tick", "{run_id}"])
+@pytest.mark.parametrize(
+    "options", ["--schedule demo/tick --may-have-run --dry-run", "--schedule demo/tick --may-have-run", "{run_id}"]
+)
 def test_rerun_names_its_dependants_and_warns_of_a_newer_one(site, options):
     site.deploy(file=[LOAD, CHECK])
     attempt = site.block(1)
@@ -177,7 +179,9 @@ def test_a_replacement_with_another_timeout_does_not_pay_again(site):
         site.finish(attempt, succeeded=site.commands[-1] == "payout")
     site.advance(1.5)
     site.deploy(file=[LOAD, PAYOUT | {"command": {"argv": ["payout"], "timeout": "1h"}}], options=STRICT)
-    assert "was created or revived after the occurrence, and will not run" in site.cli("rerun --schedule demo/tick")
+    assert "was created or revived after the occurrence, and will not run" in site.cli(
+        "rerun --schedule demo/tick --may-have-run"
+    )
     assert paid(site) == []
 
 
@@ -236,7 +240,7 @@ def test_rolling_back_a_replacement_repeats_none_of_its_work(site, in_one_apply)
     assert "another schedule had its target meanwhile" in output
     assert "fencepost backfill" not in output
     site.cli(f"backfill demo/payout --from {at(2)} --to {at(2)} --include-skipped")
-    site.cli(f"rerun --schedule demo/tick --state Succeeded --succeeded --since {at(2)}")
+    site.cli(f"rerun --schedule demo/tick --may-have-run --state Succeeded --succeeded --since {at(2)}")
     site.advance(3, work=True)
     assert paid(site) == [1, 3]
 

@@ -182,7 +182,7 @@ def test_a_dependant_that_keeps_its_history_repeats_nothing_beside_a_tenant(site
     else:
         site.cli("delete shop/report")
     deploy(site, [load, report], "shop")
-    site.cli("rerun --schedule shop/load --state Succeeded --succeeded")
+    site.cli("rerun --schedule shop/load --state Succeeded --succeeded --may-have-run")
     site.drain()
     assert (site.commands.count("load-shop"), site.commands.count("report")) == (6, 6)
 

@@ -382,7 +382,7 @@ async def test_a_retry_under_the_same_key_gets_its_first_result(verb):
 
 async def bulk_command(site):
     mark = (await site.get("/v1/matches", action="rerun"))["mark"]
-    return f"rerun --schedule demo/payout --as-of {mark}"
+    return f"rerun --schedule demo/payout --may-have-run --as-of {mark}"
 
 
 async def test_a_bulk_rerun_passes_over_changed_runs_and_counts_them():
@@ -401,7 +401,7 @@ async def test_a_bulk_rerun_of_manual_runs_does_not_outdate_itself_but_does_outd
     site = await site_with()
     first, *rest = [site.fail(await trigger(site)) for _ in range(3)]
     command, key = await bulk_command(site), site.key()
-    batch = {"run_ids": [first], "mark": command.split()[-1]}
+    batch = {"run_ids": [first], "mark": command.split()[-1], "may_have_run": True}
     await site.voter.ask("POST", "/v1/rerun/batch", batch, key=key)  # the command is interrupted here
     site.fail(first)
     await assert_refused(site, command, "a manual run")
@@ -473,7 +473,7 @@ async def test_a_rerun_without_a_mark_still_runs_and_under_false_warns_of_its_ow
     await failed_again(site, command)
     line = f"{command.partition(' --as-of')[0]} --key {site.key()}"
     result = await do(site, line)
-    assert ("it may have had effects" in result.out + result.err) == bool(settings)
+    assert "it may have had effects" in result.out + result.err
     assert site.work() == [("payout", 1)]
     assert "succeeded" not in str(await do(site, line)), "a retry does not warn of the attempt that it started"
 

@@ -152,7 +152,7 @@ def test_a_new_schedule_is_compared_with_the_last_one_that_had_its_id(bank, is_p
 
 @pytest.mark.parametrize(("option", "items"), [("", []), ("--param dry_run=true", [("01-02T18:00", "period_omitted")])])
 def test_only_a_run_with_the_schedules_own_parameters_closes_the_day(bank, option, items):
-    params = {"params": {"dry_run": {"default": False}}}
+    params = {"params": {"dry_run": {"default": False}}, "idempotent": True}  # so that only `once` counts the run
     begin(bank, "01-02T12:00", payment(LATE, **params))
     bank.cli(f"trigger demo/tick {option}")
     bank.drain()
@@ -438,11 +438,12 @@ def test_a_move_after_a_failure_promises_neither_a_run_nor_a_second_item(bank, s
 @pytest.mark.parametrize("second_edit", [{}, {"keep": 50}, {"cron": "30 20 * * *"}])
 @pytest.mark.parametrize("has_dependant", [False, True])
 def test_the_rerun_of_an_omitted_day_settles_its_time_in_the_new_zone_too(bank, has_dependant, second_edit):
-    others = [hourly("report", after="tick", required=True)] if has_dependant else []
-    begin(bank, "01-03T02:00", payment("0 20 * * *", timezone="America/Los_Angeles"), *others)
-    bank.deploy(file=[payment("0 20 * * *", timezone="Pacific/Auckland"), *others])
+    others = [hourly("report", after="tick", required=True, idempotent=True)] if has_dependant else []
+    moved = payment("0 20 * * *", timezone="Pacific/Auckland", idempotent=True)  # so that only `once` skips a run
+    begin(bank, "01-03T02:00", moved | {"timezone": "America/Los_Angeles"}, *others)
+    bank.deploy(file=[moved, *others])
     bank.advance(hour_of("2026-01-03T04:00Z"))
-    bank.deploy(file=[payment("0 20 * * *", timezone="Pacific/Auckland") | second_edit, *others])
+    bank.deploy(file=[moved | second_edit, *others])
     assert {("01-02T07:00", "retimed"), ("01-03T04:00", "period_omitted")} <= set(outstanding(bank))
     bank.cli("backfill demo/tick --from 2026-01-03T04:00:00Z --to 2026-01-03T04:00:00Z --include-skipped")
     bank.drain()
@@ -459,7 +460,9 @@ def test_a_schedule_that_returns_in_a_day_that_is_done_gets_a_note(bank, name):
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3), [])
 
 
-@pytest.mark.parametrize("settings", [{}, {"idempotent": False}, {"idempotent": False, "once": DAILY | {"id": "r"}}])
+@pytest.mark.parametrize(
+    "settings", [{"idempotent": True}, {}, {"idempotent": False}, {"idempotent": False, "once": DAILY | {"id": "r"}}]
+)
 def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of_zone(bank, settings):
     dependant = hourly("report", after="tick", required=True, **settings)
     begin(bank, "01-02T03:00", payment(LATE), dependant)
@@ -469,7 +472,9 @@ def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of
     assert outstanding(bank) == [("01-02T05:00", "upstream_settled")]
     alert = bank.alert()
     # In UTC, the report of 1 January ran on the new zone's 2 January.
-    assert ("check its effects" in alert.partition("--force")[0] and "--force" in alert) == bool(settings)
+    assert ("check its effects" in alert.partition("--force")[0] and "--force" in alert) != settings.get(
+        "idempotent", False
+    )
     bank.paste(alert)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
 

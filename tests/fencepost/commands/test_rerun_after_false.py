@@ -65,8 +65,10 @@ async def test_work_that_is_still_idempotent_is_rerun():
     assert await (await Payouts().start()).paste(BULK) == [2, 2]
 
 
-async def test_undeclared_work_is_rerun_because_its_advice_had_a_caution():
-    assert await (await Payouts().start(None)).paste(BULK, idempotent=False) == [2, 2]
+async def test_undeclared_work_is_rerun_only_with_the_override():
+    payouts = await Payouts().start(None)
+    assert await payouts.paste(BULK, idempotent=False) == [1, 1]
+    assert await payouts.paste(f"{BULK} --may-have-run", idempotent=False) == [2, 2]
 
 
 async def test_a_run_that_a_person_names_without_a_mark_is_rerun():

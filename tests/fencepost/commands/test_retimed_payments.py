@@ -68,6 +68,24 @@ def test_a_later_time_does_not_pay_again(paid, moved, route):
     assert outstanding(paid) == surplus(7)
 
 
+@pytest.mark.parametrize(("version", "hours", "skipped"), [(11, [6, 7, 31], ()), (12, [6, 31], (7,))])
+def test_work_that_declares_nothing_is_protected_from_version_12(site, version, hours, skipped):
+    site.live.version = site.owner.node.cluster_version = version
+    site.deploy(file=[hourly("tick", "pay", cron="0 6 * * *")])
+    site.advance(6, 6.1, work=True)
+    assert ("will skip" in site.deploy(file=[hourly("tick", "pay", cron="0 7 * * *")])) == bool(skipped)
+    assert (paid_until(site, 31), outstanding(site)) == (hours, surplus(*skipped))
+
+
+def test_the_upgrade_does_not_skip_undeclared_work_that_was_retimed_before_it(site):
+    site.live.version = site.owner.node.cluster_version = 11
+    for hour in (6, 7):
+        site.deploy(file=[hourly("load", cron=f"0 {hour} * * *"), payout()])
+        site.advance(6 + (hour - 6) / 2, work=True)
+    site.live.version = site.owner.node.cluster_version = 12
+    assert (paid_until(site, 8), site.launched["load"]) == ([6], [6, 7])
+
+
 @pytest.mark.parametrize(("options", "status"), [("", 0), ("--strict", 1)])
 def test_the_advised_start_avoids_the_page(paid, options, status):
     output = paid.deploy(file=[payment(7)], options=options, status=status)
@@ -120,7 +138,7 @@ def test_next_and_why_predict_the_skip_and_the_list_explains_it(paid):
     paid.deploy(file=[payment(7)])
     rows = json.loads(paid.cli("next demo/tick -n 2 --json"))
     assert [row["skipped"] for row in rows] == ["earlier_definition", None]
-    assert "forbids a repeat" in paid.cli(f"why {occurrence(7)}")
+    assert "the work is not idempotent" in paid.cli(f"why {occurrence(7)}")
     paid.advance(7)
     assert "would have repeated its period" in paid.cli("runs --outstanding")
     paid.cli(f"resolve {occurrence(7)} --not-needed --because paid")
@@ -364,12 +382,11 @@ def test_any_earlier_payment_of_the_period_counts(site):
 @pytest.mark.parametrize(
     ("moved", "payments"),
     [
-        (hourly("tick", "pay", cron="0 7 * * *"), [6, 7]),
         (payment(7, idempotent=True), [6, 7]),
         (hourly("tick", "pay", at=[at(7), at(31)], idempotent=False), [6, 7]),
         (hourly("tick", "pay", every="54m", idempotent=False), [6, 7]),
     ],
-    ids=["not set", "true", "at", "every"],
+    ids=["true", "at", "every"],
 )
 def test_other_work_and_other_triggers_run(paid, moved, payments):
     paid.deploy(file=[payment(7)])
@@ -386,7 +403,7 @@ def test_a_close_run_on_the_next_day_is_paid(site):
 
 @pytest.mark.parametrize("is_declared", [True, False])
 def test_a_retimed_load_runs_again_without_its_payout(site, is_declared):
-    dependants = [hourly("check", after="load"), payout("check")]
+    dependants = [hourly("check", after="load", idempotent=True), payout("check")]
     site.deploy(file=[load(6), *dependants])
     site.advance(6, work=True)
     warning = site.deploy(file=[load(7), *dependants * is_declared], options="")

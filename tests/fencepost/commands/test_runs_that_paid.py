@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.console import console
 from tests.support.management import RECOVERY
+from tests.support.occurrences import HARMLESS
 from tests.support.pages import page_text
 from tests.support.required import DAY_MS, JOB, schedule, site_with
 
@@ -143,6 +144,7 @@ async def test_a_search_that_stops_early_says_so():
 
 async def test_a_failed_manual_run_does_not_hide_a_retiming():
     site = await site_with(daily())
+    site.live.version = site.voter.node.cluster_version = 11  # so that the new time runs
     site.fail(site.due(DUE))
     await Bank(site).run_manually("fails")
     await site.apply(daily(hour=9))
@@ -164,9 +166,11 @@ async def test_a_reported_success_does_not_hide_the_run_that_paid(required):
 
 @pytest.mark.parametrize("jobs", [1, 21])
 async def test_the_attestation_of_a_host_names_the_run_that_paid_before_its_bulk_rerun(jobs):
-    site = await site_with(daily())
+    site = await site_with(daily(**HARMLESS))
     paid = await Bank(site).run_manually("succeeds")
-    lost = [site.due(DUE)] + [(await site.post("/v1/jobs", JOB | {"id": f"j{n}"}))["run_id"] for n in range(jobs)]
+    lost = [site.due(DUE)] + [
+        (await site.post("/v1/jobs", JOB | HARMLESS | {"id": f"j{n}"}))["run_id"] for n in range(jobs)
+    ]
     for run_id in lost:
         site.live.commit(LoseOp(site.launch(run_id, host="web-1"), 1, "worker_out_of_contact"))
     site.clock.now_ms += DAY_MS

@@ -27,6 +27,7 @@ from fencepost.worker.protocol import Accept
 from tests.support.console import console
 from tests.support.item_commands import command_of
 from tests.support.management import RECOVERY
+from tests.support.occurrences import HARMLESS
 from tests.support.pages import page_text
 from tests.support.required import BANK, DAY_MS, JOB, schedule, site_with
 
@@ -239,7 +240,7 @@ async def test_a_trigger_that_makes_up_for_the_day(settings, is_missed):
 
 @pytest.mark.parametrize("is_missed", [False, True])
 async def test_the_command_in_a_triggers_warning_settles_the_day(is_missed):
-    site, bank = await bank_with()
+    site, bank = await bank_with(daily(**HARMLESS))
     site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
     (command,) = re.findall("`(fencepost resolve .*?)`", (await bank.trigger()).out)
     assert await bank.paste(command.replace("TEXT", "triggered")) == {0: 1}
@@ -266,7 +267,7 @@ async def test_a_trigger_prints_no_resolution_for_missed_days_that_cannot_be_tol
 @pytest.mark.parametrize("is_triggered", [False, True])
 @pytest.mark.parametrize("is_missed", [False, True])
 async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_missed, is_triggered):
-    site, bank = await bank_with()
+    site, bank = await bank_with(daily(**HARMLESS))
     site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
     (item,) = await site.items()
     if is_triggered:
@@ -306,7 +307,9 @@ async def test_the_commands_in_a_triggers_warning_leave_only_the_waiting_retry(o
 
 @pytest.mark.parametrize("on_unknown", ["hold", "release"])
 async def test_a_trigger_warns_of_an_unknown_run_unless_it_is_released(on_unknown):
-    site, _ = await bank_with(daily(overlap="allow", max_concurrent=2, required=False, on_unknown=on_unknown))
+    site, _ = await bank_with(
+        daily(overlap="allow", max_concurrent=2, required=False, on_unknown=on_unknown, idempotent=True)
+    )
     lost = site.launch(site.due(six(0)))
     site.live.commit(LoseOp(run_id=lost, attempt=1, why="worker_out_of_contact"))
     assert (f"runs/{lost}" in await trigger_dialog(site)) is (on_unknown == "hold")
@@ -315,7 +318,7 @@ async def test_a_trigger_warns_of_an_unknown_run_unless_it_is_released(on_unknow
 
 
 async def test_the_command_in_a_triggers_warning_settles_a_failure_that_is_not_required():
-    site, bank = await bank_with(daily(required=False))
+    site, bank = await bank_with(daily(required=False, **HARMLESS))
     failed = site.fail(site.due(six(0)))
     assert f"runs/{failed}" in await trigger_dialog(site)
     (command,) = re.findall("`(fencepost resolve .*?)`", (await bank.trigger()).out)
@@ -511,17 +514,16 @@ def pending(site, runs):
 
 async def test_a_bulk_rerun_passes_over_work_that_is_not_idempotent_and_counts_the_doubt():
     site, runs = await failed_jobs(charge=False, mail=None, report=True)
-    for option, step in ((" --dry-run", "for a reason, see"), ("", "check the effects, starting with")):
+    for option in (" --dry-run", ""):
         printed = await site.cli(f"rerun --namespace demo{option}")
         assert printed.code is Exit.DONE
-        assert f"left run {runs['charge']}: the work is not idempotent" in printed.err
-        assert (
-            f"1 rerun may repeat an effect of an earlier attempt or of another run; {step} `fencepost show {runs['mail']}`"
-            in printed.err
-        )
+        assert f"left 2 runs, such as {runs['charge']}: the work is not idempotent" in printed.err
     (result,) = (await site.post("/v1/rerun/batch", {"run_ids": [runs["charge"]]}))["results"]
-    assert (result["refusal"]["code"], pending(site, runs)) == ("not_selected", ["mail", "report"])
-    await site.cli("rerun --namespace demo --may-have-run")
+    assert (result["refusal"]["code"], pending(site, runs)) == ("not_selected", ["report"])
+    for option, step in ((" --dry-run", "for a reason, see"), ("", "check the effects, starting with")):
+        printed = await site.cli(f"rerun --namespace demo --may-have-run{option}")
+        doubt = f"2 reruns may repeat an effect of an earlier attempt or of another run; {step} `fencepost show "
+        assert doubt in printed.err
     assert pending(site, runs) == ["charge", "mail", "report"]
 
 
@@ -536,23 +538,23 @@ async def test_may_have_run_lifts_no_other_check():
     assert pending(site, runs) == []
 
 
-@pytest.mark.parametrize("earlier", [None, False])
-@pytest.mark.parametrize("latest", [None, False])
+@pytest.mark.parametrize("earlier", [None, False, True])
+@pytest.mark.parametrize("latest", [None, False, True])
 async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun_passes_over(earlier, latest):
     settings = {f"job{n}": earlier for n in range(10)} | {"last": latest}
     site, runs = await failed_jobs(**settings)
     (line,) = (each for each in (await site.cli("status")).out.splitlines() if "11 jobs of task pay" in each)
     (command,) = re.findall(COMMAND, line)
     assert "may have had effects" in line.partition(command)[0]
-    assert command.endswith(" --dry-run") == (latest is False) == (" --as-of " not in command)
+    assert command.endswith(" --dry-run") == (not latest) == (" --as-of " not in command)
     printed = await site.cli(command)
-    assert pending(site, runs) == [job for job in runs if settings[job] is None and latest is None]
+    assert pending(site, runs) == [job for job in runs if settings[job] and latest]
     caution = "it ran .* it may have had effects "
-    if latest is False:  # a preview words it once, and each command cites it
+    if not latest:  # a preview words it once, and each command cites it
         caution = "see " + re.search(rf"(caution \d+), for .*: {caution}", printed.err, re.IGNORECASE)[1]
     offers = re.findall(f"job:(.+): {caution}.*`({COMMAND})`", printed.err)
     commands = {job: offer.rpartition(" --as-of ")[0] for job, offer in offers}
-    assert commands == {job: f"fencepost rerun {runs[job]}" for job in runs if settings[job] is False}
+    assert commands == {job: f"fencepost rerun {runs[job]}" for job in runs if not settings[job]}
 
 
 @pytest.mark.parametrize("states", ["", " --state Quiesced"])
@@ -591,9 +593,8 @@ async def test_an_attestation_prints_reruns_that_run_every_job_and_each_has_a_ca
     assert all(" --as-of " in command for _, command in offers)
     offers = [(previous, command) for previous, command in offers if " RUN " not in command]
     assert all(previous.startswith("caution: ") for previous, _ in offers)
-    bulk = [command for _, command in offers if "--host" in command]
-    assert len(bulk) == (idempotent is None)
-    for command in bulk or [command for _, command in offers]:
+    assert [command for _, command in offers if "--host" in command] == []
+    for _, command in offers:
         await site.cli(command)
     assert pending(site, runs) == list(runs)
 

@@ -23,6 +23,7 @@ from fencepost.stdin.line_commands import Line, LineCommands
 from tests.support import incident
 from tests.support.live_management import NAME, TICK
 from tests.support.management import OPERATOR, RECOVERY, decoded
+from tests.support.occurrences import HARMLESS
 from tests.support.shop import Shop
 
 PAST, NOW, FUTURE = (format_timestamp(incident.NOW_MS + offset_ms) for offset_ms in (-600_000, 0, 600_000))
@@ -59,7 +60,7 @@ REFUSED = REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS | FAILED_LOOKUPS
 @pytest.fixture
 def shop():
     shop = Shop()
-    assert shop.post("/v1/apply", {"schedules": [TICK]}).status == 200
+    assert shop.post("/v1/apply", {"schedules": [TICK | HARMLESS]}).status == 200
     shop.owner.clock.now_ms += 1
     shop.key = uuid7(shop.owner.clock.now_ms, shop.random)
     return shop
@@ -146,7 +147,7 @@ def test_a_bulk_action_that_began_stays_unknown_after_its_schedule_is_renamed(
             patch.setattr(batches, "record_start", AsyncMock())
         run_with_key(shop, f"{action} --schedule demo/tick")
     assert queries.run(shop.owner.db, run_id).state.value == state
-    renamed = TICK | {"name": "tock", "renamed_from": ["tick"]}
+    renamed = TICK | HARMLESS | {"name": "tock", "renamed_from": ["tick"]}
     assert shop.post("/v1/apply", {"schedules": [renamed]}).status == 200
     with pytest.raises(Uncertain, match="no schedule 'demo/tick'"):
         run_with_key(shop, f"{action} --schedule demo/tick")
@@ -227,7 +228,10 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
     monkeypatch.setattr(pruning, "MAX_ROWS", 3)
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
     for name in "abcde":
-        assert shop.post("/v1/apply", {"schedules": [TICK | {"name": name}]}, source="file", set="old").status == 200
+        assert (
+            shop.post("/v1/apply", {"schedules": [TICK | HARMLESS | {"name": name}]}, source="file", set="old").status
+            == 200
+        )
     prune = {"source": "file", "set": "old", "prune": "true", "namespaces": "demo"}
     submit = shop.live.submit
 

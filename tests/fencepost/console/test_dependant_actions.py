@@ -4,13 +4,13 @@ import pytest
 
 from tests.fencepost.console.test_bulk_actions import hidden_fields, serve
 from tests.support.live_management import NAME
-from tests.support.occurrences import HOURLY, REPORT, ScheduleDriver, at
+from tests.support.occurrences import HARMLESS, HOURLY, REPORT, ScheduleDriver, at
 
 
 @pytest.mark.parametrize("dialog", ["rerun?run_id={}", "rerun-all?state=Failed"])
 async def test_a_rerun_dialog_names_a_dependant_and_warns_that_it_is_newer(dialog):
     driver = ScheduleDriver()
-    await driver.apply(HOURLY)
+    await driver.apply(HOURLY | HARMLESS)
     attempt = driver.block(1)
     driver.finish(attempt, succeeded=False)
     driver.advance(1.5)

@@ -80,10 +80,3 @@ async def test_a_retried_run_is_not_reviewed(attested):
         await site.sign_in()
         questions = await site.get("review")
     assert (harmless in questions, other in questions) == (False, True)
-
-
-async def test_a_success_after_a_cut_off_attempt_warns_of_its_effects(repeated):
-    shop, run_id = repeated
-    async with serve(shop) as site:
-        await site.sign_in()
-        assert "Attempt 1 was cut off, and may have had effects" in await site.get(f"runs/{run_id}")

@@ -8,6 +8,7 @@ from tests.fencepost.console.test_outstanding_work import buttons, serve
 from tests.fencepost.console.test_resolve_actions import act, hidden_fields
 from tests.fencepost.console.test_review import confirmations, form_of, send
 from tests.support.management import RECOVERY
+from tests.support.occurrences import HARMLESS
 from tests.support.required import DAY_MS, schedule, site_with
 
 
@@ -20,7 +21,7 @@ from tests.support.required import DAY_MS, schedule, site_with
     ],
 )
 async def test_a_dialog_that_was_open_during_a_manual_run_starts_nothing(name, query):
-    work = await site_with()
+    work = await site_with(schedule(**HARMLESS))
     query = query.format(run=work.fail(work.due(1)), at=work.at(2))
     work.skip(2, 2)
     async with serve(work) as site:

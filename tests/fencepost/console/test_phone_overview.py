@@ -34,7 +34,7 @@ async def test_problems_have_working_links_instead_of_commands_and_run_ids():
         overview = await (await site.sign_in()).text()
         assert not re.search(r"fencepost |[0-9a-f]{8}-", section(overview, "verdict") + section(overview, "needs"))
         for label, listed, other in (
-            ("rerun these jobs", "order-11", "order-13"),
+            ("preview their rerun", "order-11", "order-13"),
             ("the others", "order-13", "order-11"),
         ):
             path = re.search(rf'href="[./]*([^"]+)">{label}<', overview)[1].replace("&amp;", "&")

@@ -144,7 +144,7 @@ async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
         question = await site.get(f"act/rerun-all?state=Failed&has_chosen=true{boxes}")
         assert "Rerun 2 matching runs?" in question
         fields = dict(re.findall(r'name="(\w+)" value="([^"]+)"', question))
-        await site.post("act/rerun-all", **fields, because="the bank is back")
+        await site.post("act/rerun-all", **fields, because="the bank is back", typed_count="2")
         _key_reservation, *reruns = voters[0].owner.ops
         assert {op.run_id for op in reruns} == {later, driver.runs["failed"]}
 

@@ -18,6 +18,7 @@ from tests.fencepost.console.test_rerun_preview import REFUSED, Mail, confirm, r
 from tests.fencepost.console.test_review import confirmations, form_of, send
 from tests.support import payouts, required
 from tests.support.console import console
+from tests.support.idempotent import declared
 from tests.support.required import DAY_MS, schedule
 
 REGION = {"params": {"region": {"type": "string", "default": "eu"}}, "command": {"argv": ["pay"]}}
@@ -185,7 +186,7 @@ async def test_a_cancelled_run_is_not_rerun_with_the_others_that_stopped():
         await site.sign_in()
         dialog = await site.get("act/rerun-all?state=Quiesced")
         (wanted,) = [each for each in dialog.partition('id="choices"')[2].split("<li>")[1:] if "fraud" not in each]
-        await confirm(site, await renew(site, dialog, re.findall(r'name="(error_\w+)"', wanted)))
+        await confirm(site, await renew(site, dialog, re.findall(r'name="(error_\w+)"', wanted)), typed_count="1")
     assert waiting(work) == {payout}
     assert "check that it is still wanted" in (await work.cli("rerun --namespace demo --state Quiesced --dry-run")).err
 
@@ -254,7 +255,7 @@ async def test_mails_that_timed_out_before_they_were_refused_are_their_own_choic
         await site.sign_in()
         dialog = await site.get("act/rerun-all?state=Failed")
         assert f"2 left out TimeoutError: no reply; then: {REFUSED}" in words(dialog)
-        await confirm(site, await tick(site, dialog, REFUSED))
+        await confirm(site, await tick(site, dialog, REFUSED), typed_count="4")
     assert mail.deliver() == dict.fromkeys(mail.runs, 1)
 
 
@@ -283,9 +284,9 @@ async def test_an_upstream_is_listed_before_its_dependant_and_its_resolution_nam
     assert work.work() == [("a-ledger", 1)]
 
 
-@pytest.mark.parametrize("idempotent", [False, True])
+@pytest.mark.parametrize("idempotent", [None, False, True])
 async def test_enable_and_trigger_show_the_manual_run_of_a_payment_before_they_act(idempotent):
-    work = await site_with(schedule(idempotent=idempotent, cron="0 9 * * *"))
+    work = await site_with(schedule(cron="0 9 * * *", **declared(idempotent)))
     await work.named("/v1/disable")
     manual = work.succeed((await work.named("/v1/trigger"))["run_id"])
     async with serve(work) as site:

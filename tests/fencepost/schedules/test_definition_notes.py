@@ -201,7 +201,7 @@ def test_every_interface_gives_the_same_notes(tmp_path, capsys, caplog):
         hourly("burst", cron="* 3 * * *"),
         hourly("either", cron="0 9 1-7 * tue"),
         hourly("key", command={"argv": ["pay", "$FENCEPOST_IDEMPOTENCY_KEY"]}),
-        hourly("undeclared", required=True),
+        hourly("killed", retry={"attempts": 2, "on_exit_codes": [137]}),
         hourly("catch-up", catch_up={"policy": "all"}),
         {"namespace": "demo", "name": "listed", "cron": "@daily", "call": charge, "idempotent": False},
         {"namespace": "demo", "name": "slipped", "cron": "@daily", "call": {"task": "bill", "args": {"keep": 3}}},

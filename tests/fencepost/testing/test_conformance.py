@@ -5,6 +5,7 @@ import inspect
 import runpy
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from uuid import uuid4
 
 import pytest
@@ -196,11 +197,13 @@ def test_failed_jobs_are_rerun_and_scheduled_ones_cancelled_in_bulk(client, shop
     client.submit(fencepost.call(shop.flaky, 2), namespace=space, id="later", delay=3600)
     (task,) = {job.wait(HANG_S).task for job in jobs}
     assert len(list(client.jobs(namespace=space, task=task, state="Failed"))) == 3
-    assert len(client.rerun_many(namespace=space, dry_run=True).changed) == 3
+    assert len(client.rerun_many(namespace=space, dry_run=True).changed) == 0
+    rerun_many = partial(client.rerun_many, namespace=space, may_have_run=True)
+    assert len(rerun_many(dry_run=True).changed) == 3
     seen = []
-    result = client.rerun_many(namespace=space, task=task, progress=lambda so_far: seen.append(len(so_far.changed)))
+    result = rerun_many(task=task, progress=lambda so_far: seen.append(len(so_far.changed)))
     assert (result.matched, seen, [job.wait(HANG_S).state for job in jobs]) == (3, [2, 3], ["Failed"] * 3)
-    assert [each.again for each in client.rerun_many(namespace=space, key=result.key).changed] == [True] * 3
+    assert [each.again for each in rerun_many(key=result.key).changed] == [True] * 3
     assert [len(attempts(client, job)) for job in jobs] == [2] * 3
     assert [(each.job, each.state) for each in client.cancel_many(namespace=space).changed] == [
         (f"{space}/later", "Cancelled")
@@ -284,12 +287,12 @@ RETRIED = ["Failed", "Succeeded"]
     [
         ("later", RETRIED, RETRIED, RETRIED),
         ("listed", RETRIED, RETRIED, RETRIED),
-        ("stopped, gives up", RETRIED, RETRIED, RETRIED),
+        ("stopped, gives up", ["Quiesced"], ["Quiesced"], RETRIED),
         ("unlisted", ["Failed"], ["Failed"], ["Failed"]),
         ("stopped, permanent", ["Failed"], ["Failed"], ["Failed"]),
-        ("stopped, cancelled", ["Quiesced"], RETRIED, RETRIED),
-        ("stopped, listed", ["Quiesced"], RETRIED, RETRIED),
-        ("stopped, unlisted", ["Quiesced"], ["Failed"], RETRIED),
+        ("stopped, cancelled", ["Quiesced"], ["Quiesced"], RETRIED),
+        ("stopped, listed", ["Quiesced"], ["Quiesced"], RETRIED),
+        ("stopped, unlisted", ["Quiesced"], ["Quiesced"], RETRIED),
     ],
 )
 def test_idempotent_decides_which_failures_are_retried(client, space, how, under_false, not_set, under_true):

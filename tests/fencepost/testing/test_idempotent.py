@@ -129,11 +129,9 @@ def test_validate_prints_notes_apart_from_its_result(project, capsys):
     out, err = capsys.readouterr()
     assert "idempotent" not in str(json.loads(out))
     assert [line.partition("note: ")[2].partition(";")[0] for line in err.splitlines() if "note: " in line] == [
-        "idempotent is not declared by the tasks needed, retried",
         "task risky is not idempotent, but is retried after ConnectionError",
         "a/lists is not idempotent, but is retried after TimeoutError",
         "a/stricter is not idempotent, but is retried after OSError",
-        "idempotent is not declared by the schedules a/retried, a/needed",
     ]
 
 
@@ -166,13 +164,12 @@ def test_dev_prints_each_note_once(project, tmp_path, monkeypatch):
         site.clock.wall_ms,
         modules=["noted_tasks"],
     )
-    for names in (["plain"], ["plain", "retried"]):
+    for names in (["plain"], ["plain", "lists"]):
         project((name, SCHEDULES[name]) for name in names)
         follower.apply_if_changed()
     assert [line.partition(";")[0] for line in lines if line.startswith("note: ")] == [
-        "note: idempotent is not declared by the tasks needed, retried",
         "note: task risky is not idempotent, but is retried after ConnectionError",
-        "note: idempotent is not declared by the schedule a/retried",
+        "note: a/lists is not idempotent, but is retried after TimeoutError",
     ]
 
 
@@ -187,3 +184,32 @@ def test_retry_later_beside_another_failure_does_not_ask_for_a_retry(client):
     job = client.submit("pay", idempotent=False, **JOB)
     client.advance(60)
     assert (job.status().state, paid) == ("Failed", ["first account"])
+
+
+@pytest.mark.parametrize("idempotent", [None, False])
+@pytest.mark.parametrize(
+    ("fault", "state", "expected"),
+    [
+        (None, "Quiesced", [0]),
+        (fencepost.RetryLater(after=0), "Succeeded", [0, 1, 2]),
+        (fencepost.PermanentError("stopped"), "Failed", [0]),
+    ],
+)
+def test_a_batch_that_is_stopped_halfway_pays_nobody_twice(idempotent, fault, state, expected):
+    client, paid = fencepost.testing.Client(), []
+
+    @fencepost.task("pay", idempotent=idempotent, retry={"attempts": 3})
+    def pay(run):
+        first = len(paid) if isinstance(fault, fencepost.RetryLater) else 0
+        for payee in range(first, 3):
+            if fault is None:
+                run.raise_if_cancelled()
+            elif run.cancelled:
+                raise fault
+            paid.append(payee)
+            if run.attempt == 1:
+                run.cancel()
+
+    job = client.submit("pay", namespace="shop", id="a")
+    client.advance(60)
+    assert (job.status().state, paid) == (state, expected)

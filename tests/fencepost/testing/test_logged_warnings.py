@@ -55,15 +55,13 @@ def test_submissions_with_the_same_warning_log_it_once(logged):
 
 
 def test_each_note_on_a_definition_is_logged_once(logged):
-    fencepost.task("mail", retry={"attempts": 3})(lambda: None)
+    fencepost.task("mail", idempotent=False, retry={"attempts": 3}, retry_on=OSError)(lambda: None)
     for name in ("a", "a", "b", "a"):
-        applied = Client(now=START).put_schedule(f"shop/{name}", task="mail", cron="0 6 * * *")
+        applied = Client(now=START).put_schedule(
+            f"shop/{name}", task="mail", cron="0 6 * * *", catch_up={"policy": "all"}
+        )
         assert applied.definition_notes
-    assert [line.partition(";")[0].removeprefix("note: idempotent is not declared by the ") for line in logged()] == [
-        "schedule shop/a",
-        "task mail",
-        "schedule shop/b",
-    ]
+    assert sorted(line.removeprefix("note: ")[:9] for line in logged()) == ["shop/a: c", "shop/b: c", "task mail"]
 
 
 def test_only_the_latest_notes_are_remembered(logged):

@@ -12,7 +12,7 @@ from tests.support.unattended import RETRY_PAGE
 
 RESUMING_EDITS = {
     "for payee in payees:": "for payee in payees[len(bank.paid):]:",
-    'PermanentError(f"stopped before payee {payee}")': "RetryLater(after=0)",
+    "run.raise_if_cancelled()": "if run.cancelled: raise fencepost.RetryLater(after=0)",
 }
 """What the guide advises for a task that records its progress."""
 
@@ -31,7 +31,7 @@ class StoppingBank:
 
 @pytest.mark.parametrize(
     ("edits", "state", "paid"),
-    [({}, "Failed", [1, 2]), (RESUMING_EDITS, "Succeeded", [1, 2, 3])],
+    [({}, "Quiesced", [1, 2]), (RESUMING_EDITS, "Succeeded", [1, 2, 3])],
     ids=["as printed", "resuming"],
 )
 def test_a_stopped_payroll_continues_only_if_it_asks(tmp_path, monkeypatch, edits, state, paid):

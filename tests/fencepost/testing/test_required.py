@@ -44,7 +44,7 @@ def test_the_failed_days_of_a_schedule_are_listed_oldest_first_and_rerun_togethe
     client.advance(86_400)
     days = [run.outstanding.at for run in client.runs(outstanding=True)]
     assert days == ["2026-01-01T06:00:00Z", "2026-01-02T06:00:00Z"]
-    client.rerun_many(outstanding=True)
+    client.rerun_many(outstanding=True, may_have_run=True)
     client.advance()
     assert (list(client.runs(outstanding=True)), len(paid)) == ([], 4)
 

@@ -76,21 +76,15 @@ def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
     assert warning.startswith("shop/work: the timeout that task work declares will not apply")
 
 
-def test_a_schedule_that_lacks_the_idempotent_false_of_its_task_is_warned(client, monkeypatch):
+def test_a_schedule_that_lacks_the_idempotent_false_of_its_task_is_protected(client, monkeypatch):
     payments = failing(client, OSError("reply lost"), idempotent=False)
     client.advance()  # the worker advertises the task
     monkeypatch.setattr(task_policy, "_policies", {})
-    (warning,) = client.put_schedule("shop/work", task="work", cron="0 6 * * *").warnings
-    assert "set idempotent = false" in warning
-
-    assert not client.put_schedule("shop/work", task="work", cron="0 6 * * *", idempotent=False).warnings
+    assert not client.put_schedule("shop/work", task="work", cron="0 6 * * *").warnings
     client.advance(6.5 * 3600)
-    client.put_schedule("shop/work", task="work", cron="0 7 * * *", idempotent=False)
+    client.put_schedule("shop/work", task="work", cron="0 7 * * *")
     client.advance(3600)
     assert len(payments) == 1
-
-    # These have no time that could move.
-    assert not client.put_schedule("shop/by-hand", task="work", manual=True).warnings
     assert not client.submit("work", **JOB).warnings
 
 
@@ -117,14 +111,14 @@ def test_a_bulk_rerun_includes_an_unlisted_exception_but_no_permanent_error(clie
     calls = failing(client, error, retry={"attempts": 3}, retry_on=(ConnectionError,))
     job = client.submit("work", **JOB)
     job.wait()
-    result = client.rerun_many(namespace="shop")
+    result = client.rerun_many(namespace="shop", may_have_run=True)
     assert (job.wait().reason, len(calls), len(result.changed), result.matched) == ("permanent", count, count - 1, 1)
 
 
-def test_a_task_that_gives_up_at_a_stop_request_is_retried_although_unlisted(client):
+def test_an_idempotent_task_that_gives_up_at_a_stop_request_is_retried_although_unlisted(client):
     calls = []
 
-    @fencepost.task("work", retry={"attempts": 3}, retry_on=(ConnectionError,))
+    @fencepost.task("work", retry={"attempts": 3}, retry_on=(ConnectionError,), idempotent=True)
     def work(run):
         calls.append(run.attempt)
         run.cancel()
@@ -203,6 +197,9 @@ def test_a_rerun_replaces_the_timeout_of_its_task(client, in_bulk):
 
     job = client.submit("work", **JOB)
     run_id = job.wait().run_id
-    client.rerun_many(namespace="shop", run_timeout=60) if in_bulk else client.rerun(run_id, run_timeout=60)
+    if in_bulk:
+        client.rerun_many(namespace="shop", run_timeout=60, may_have_run=True)
+    else:
+        client.rerun(run_id, run_timeout=60)
     job.wait()
     assert allowed == [1, 60]

@@ -246,7 +246,7 @@ async def test_async_tasks_run_on_the_tests_loop_and_are_cancelled_with_it():
     advancing.cancel()
     with pytest.raises(asyncio.CancelledError):
         await advancing
-    assert (await job.status()).state == "Failed"
+    assert (await job.status()).state == "Quiesced"
 
 
 async def test_work_in_flight_when_the_test_is_cancelled_is_not_repeated():

@@ -29,17 +29,16 @@ class Result:
     effects: list[str]
 
 
-RETRIED = Result("Succeeded", ["Failed", "Succeeded"], ["start", "cleanup", "start", "done"])
-KILLED_AND_RETRIED = Result("Succeeded", ["Failed", "Succeeded"], ["start", "start", "done"])
+CLEANED_UP = Result("Quiesced", ["Quiesced"], ["start", "cleanup"])
 QUIESCED = Result("Quiesced", ["Quiesced"], ["start"])
 UNKNOWN = Result("Unknown", ["Unknown"], ["start"])
 AFTER_STOP = {
-    "command": RETRIED,
-    "command-ignoring": KILLED_AND_RETRIED,
-    "async": RETRIED,
-    "cooperative": RETRIED,
-    "isolated": RETRIED,
-    "isolated-ignoring": KILLED_AND_RETRIED,
+    "command": CLEANED_UP,
+    "command-ignoring": QUIESCED,
+    "async": CLEANED_UP,
+    "cooperative": CLEANED_UP,
+    "isolated": CLEANED_UP,
+    "isolated-ignoring": QUIESCED,
     "blocking": QUIESCED,
 }
 

@@ -126,12 +126,12 @@ async def test_a_list_that_was_in_force_with_false_keeps_its_retries(
     site = await queued(listing(before, kind))
     await site.define(listing(after, kind, has_failure=has_failure))
     assert launches_until_final(site, report) == 3
-    assert await has_caution(site) is is_cautioned
+    assert await has_caution(site) is (is_cautioned or kind == "task")  # a listed exception rules out no effect
 
 
 @pytest.mark.parametrize("report", [LISTED, ASKS])
 @pytest.mark.parametrize(
-    ("schedule", "declared", "is_cautioned"),
+    ("schedule", "declared", "may_have_run"),
     [
         (payout(False), False, False),
         (payout(None), False, False),
@@ -140,12 +140,12 @@ async def test_a_list_that_was_in_force_with_false_keeps_its_retries(
     ],
 )
 async def test_a_list_that_was_declared_apart_from_false_is_retried_with_a_caution(
-    schedule, declared, is_cautioned, report
+    schedule, declared, may_have_run, report
 ):
     site = await queued(schedule)
     assert launches_until_final(site, report, declared) == 3
-    assert (await site.items())[0]["may_have_run"] is is_cautioned
-    assert await has_caution(site) is is_cautioned
+    assert (await site.items())[0]["may_have_run"] is may_have_run
+    assert await has_caution(site)
 
 
 @pytest.mark.parametrize(("has_failure", "state"), [(False, "Failed"), (True, "Pending")])

@@ -29,9 +29,9 @@ ENDINGS = {
     "fails": (Payouts.fails, FAILED, RETRIED, RETRIED),
     "not in retry_on": (lambda site: site.fails(**EXCLUDED), FAILED, FAILED, FAILED),
     "PermanentError": (lambda site: site.fails(permanent=True), FAILED, FAILED, FAILED),
-    "cut off": (Payouts.is_cut_off, STOPPED, RETRIED, RETRIED),
-    "cut off, not in retry_on": (lambda site: site.is_cut_off(**EXCLUDED), STOPPED, FAILED, RETRIED),
-    "cut off, and permanent": (lambda site: site.is_cut_off(permanent=True), STOPPED, FAILED, FAILED),
+    "cut off": (Payouts.is_cut_off, STOPPED, STOPPED, RETRIED),
+    "cut off, not in retry_on": (lambda site: site.is_cut_off(**EXCLUDED), STOPPED, STOPPED, RETRIED),
+    "cut off, and permanent": (lambda site: site.is_cut_off(permanent=True), STOPPED, STOPPED, FAILED),
     "timeout on an old worker": (lambda site: site.fails("timeout"), FAILED, RETRIED, RETRIED),
     "interrupted": (Payouts.is_interrupted, STOPPED, STOPPED, RETRIED_STOP),
     "proved stopped": (lambda site: site.report(site.run_id, Quiet), STOPPED, STOPPED, RETRIED_STOP),
@@ -101,9 +101,9 @@ async def test_the_table(ending, origin, kind):
         ({"reason": "exit", "exit_code": 75}, (RETRIED, RETRIED, RETRIED)),
         ({"reason": "exit", "exit_code": 1}, (FAILED, FAILED, FAILED)),
         ({"reason": "timeout", "exit_code": 75, "failure_kind": "cut_off"}, (RETRIED, FAILED, RETRIED)),
-        ({"reason": "timeout", "exit_code": 1, "failure_kind": "cut_off"}, (STOPPED, FAILED, RETRIED)),
-        ({"reason": "exit", "exit_code": -9, "failure_kind": "cut_off"}, (STOPPED, RETRIED, RETRIED)),
-        ({"reason": "exit", "exit_code": -11, "failure_kind": "cut_off"}, (STOPPED, FAILED, RETRIED)),
+        ({"reason": "timeout", "exit_code": 1, "failure_kind": "cut_off"}, (STOPPED, STOPPED, RETRIED)),
+        ({"reason": "exit", "exit_code": -9, "failure_kind": "cut_off"}, (STOPPED, STOPPED, RETRIED)),
+        ({"reason": "exit", "exit_code": -11, "failure_kind": "cut_off"}, (STOPPED, STOPPED, RETRIED)),
         ({"reason": "exit", "exit_code": -9}, (FAILED, RETRIED, RETRIED)),
         ({"reason": "refused"}, (FAILED, FAILED, FAILED)),
     ],
@@ -296,7 +296,7 @@ async def test_late_evidence_withdraws_the_retry_of_a_lost_attempt(evidence, is_
     ("before", "ending", "result"),
     [
         (None, "fails", "Failed"),
-        (None, "cut off", "Failed"),
+        (True, "cut off", "Failed"),
         (True, "interrupted", "Quiesced"),
         (True, "proved stopped", "Quiesced"),
         (None, "asks", "Failed"),
@@ -411,7 +411,7 @@ async def test_a_workers_own_true_changes_nothing():
 
 
 async def test_the_deployment_that_declares_false_does_not_repeat_the_attempt_that_it_cut_off():
-    site = await started(None)
+    site = await started(True)
     site.is_cut_off()
     site.claim()
     assert site.admit(idempotent=False).kind == "denied"

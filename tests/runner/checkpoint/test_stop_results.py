@@ -6,6 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.admission.operations import report_op
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
@@ -58,7 +59,7 @@ class Scenario:
     def report(self, rewrite=lambda report: report):
         """Deliver the row's reports as the owner does; return the run's state and reason."""
         for report in pending_reports(self.row):
-            self.result = self.driver.do(report_op("w1", rewrite(report)))
+            self.result = self.driver.do(report_op("w1", rewrite(report), VERSION))
             assert self.result.kind in {"recorded", "evidence"}
         return self.status
 
@@ -79,7 +80,7 @@ class Scenario:
     ("kind", "ending", "after_cancel", "after_timeout"),
     [
         ("task", Ending.COMPLETED, ("Succeeded", None), ("Succeeded", None)),
-        ("task", Ending.FAILED, ("Cancelled", None), ("Failed", "timeout")),
+        ("task", Ending.FAILED, ("Cancelled", None), ("Quiesced", "interrupted")),
         ("task", SAW_STOP, ("Cancelled", "possibly_complete"), ("Quiesced", "interrupted")),
         ("command", SAW_STOP, ("Cancelled", "possibly_complete"), ("Quiesced", "interrupted")),
         ("task", Ending.WORK_IN_FLIGHT, ("Cancelled", "possibly_complete"), ("Quiesced", "interrupted")),
@@ -98,7 +99,8 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
     scenario, verdict = Scenario().end(ending, cause, kind), VERDICTS[kind, ending, cause]
     state, reason = scenario.report()
     if verdict is Verdict.FAILED:
-        assert scenario.driver.states(scenario.run_id) == ("Pending", "Failed")
+        is_cut_off = ending is Ending.FAILED and cause is not None and kind != "webhook"
+        assert scenario.driver.states(scenario.run_id) == (("Quiesced",) * 2 if is_cut_off else ("Pending", "Failed"))
     elif verdict is Verdict.PROVED_STOPPED:
         assert state == "Unknown"
         assert Scenario(on_unknown="prove").end(ending, cause, kind).report()[0] == "Quiesced"

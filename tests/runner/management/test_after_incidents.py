@@ -88,7 +88,7 @@ async def test_a_rerun_is_followed_by_the_dependants_that_never_launched_and_no_
     succeed(3)
     site.advance(3.5)  # and this one expires
     assert [row["launch"] for row in await site.why(2, 3, "report")] == ["never_launched"] * 2
-    await site.post("rerun/batch", {"run_ids": run_ids, "succeeded": True})
+    await site.post("rerun/batch", {"run_ids": run_ids, "succeeded": True, "may_have_run": True})
     site.drain()
     assert site.launched["report"] == [1, 2, 3]
 

@@ -166,7 +166,12 @@ async def test_a_repeat_in_flight_gets_the_first_result_although_the_rate_limit_
 
 @pytest.mark.parametrize(
     ("action", "attempts", "fields"),
-    [("rerun", 1, {}), ("resolve", 1, {"outcome": "done"}), ("cancel", 2, {}), ("retry-now", 2, {})],
+    [
+        ("rerun", 1, {"may_have_run": True}),
+        ("resolve", 1, {"outcome": "done"}),
+        ("cancel", 2, {}),
+        ("retry-now", 2, {}),
+    ],
 )
 async def test_bulk_actions_wait_for_one_commit_unless_they_share_a_key_or_a_run(action, attempts, fields):
     site = ScheduleDriver()

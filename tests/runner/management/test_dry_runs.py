@@ -96,8 +96,9 @@ class Operator:
             {"at": at(self.hour + self.pick(-30, 0, 1))},
         )
         webhook = {"webhook": {"endpoint": "crm"}, "deadline_s": 60}
-        task = {"call": {"task": "billing.charge", "args": {"n": self.pick(1, True)}}}
-        target = self.pick(webhook, webhook, task, task, {"command": {"argv": ["true"]}})
+        # For a copy of other work, a dry run advises a rename, whereas the apply advises a deletion.
+        task = {"call": {"task": "billing.charge", "args": {"n": self.pick(1, True)}}, "idempotent": True}
+        target = self.pick(webhook, webhook, task, task, {"command": {"argv": ["true"]}, "idempotent": True})
         return {
             "namespace": "demo",
             "name": name,

@@ -115,8 +115,9 @@ def test_an_attested_attempt_still_has_an_unknown_result() -> None:
 def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     run, attempt = unknown()
     dead = replace(attempt, reported_status="gone", execution_id="process 7", started_ms=NOW_MS)
-    call = replace(run, needs="billing.close")
+    call = replace(run, needs="billing.close", idempotent=True)
     explanation = unknown_because(call, [dead]) or ""
+    assert "Set `on_unknown`" not in unknown_because(replace(call, idempotent=None), [dead])
     assert (
         "on worker w1 is unknown: its process is dead, and no report will come: it needs an attestation. "
         in explanation

@@ -75,29 +75,17 @@ async def shown(site):
     return plain(run_details_text.run(msgspec.convert(await site.show(), ShowForm)))
 
 
-@pytest.mark.parametrize(
-    ("idempotent", "ending", "warns"),
-    [(None, Payouts.is_cut_off, True), (None, Payouts.fails, False), (True, Payouts.is_cut_off, False)],
-)
-async def test_show_warns_of_a_success_after_an_undeclared_attempt_was_cut_off(idempotent, ending, warns):
-    site = await started(idempotent)
-    ending(site)
-    site.start()
-    site.finish(site.run_id, succeeded=True)
-    assert ("Attempt 1 was cut off, and may have had effects" in await shown(site)) is warns
-
-
-@pytest.mark.parametrize(("stored", "edited"), [(None, None), (False, False), (None, False)])
+@pytest.mark.parametrize(("stored", "edited"), [(True, True), (None, None), (False, False), (True, False)])
 @pytest.mark.parametrize(
     ("on_unknown", "advice"), [("hold", "but only if the work needs no check"), ("release", "needs no action")]
 )
-async def test_show_does_not_advise_leaving_unknown_work_unchecked_under_false(stored, edited, on_unknown, advice):
+async def test_show_advises_leaving_unknown_work_unchecked_only_if_it_is_idempotent(stored, edited, on_unknown, advice):
     site = await started(stored, on_unknown=on_unknown, required=False)
     site.exits()
     await site.define(payout(edited, on_unknown=on_unknown, required=False))
     text = await shown(site)
-    assert (advice in text) is (edited is None)
-    assert edited is None or "on_unknown" not in text
+    assert (advice in text) is (edited is True)
+    assert edited is True or "on_unknown" not in text
 
 
 @pytest.mark.parametrize(

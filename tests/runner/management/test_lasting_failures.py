@@ -45,7 +45,7 @@ def finish(site, *results):
 
 
 async def rerun(site, *run_ids):
-    await site.post("rerun/batch", {"run_ids": run_ids})
+    await site.post("rerun/batch", {"run_ids": run_ids, "may_have_run": True})
 
 
 async def resolve(site, run_id, outcome="done"):

@@ -12,7 +12,7 @@ from tests.support import incident
 from tests.support.console import console
 from tests.support.live_management import NAME
 from tests.support.management import decoded
-from tests.support.occurrences import FIXED, HOURLY, REPORT, ScheduleDriver, hour_of
+from tests.support.occurrences import FIXED, HARMLESS, HOURLY, REPORT, ScheduleDriver, hour_of
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def fail(site, *hours):
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "cancel_previous"])
 async def test_reruns_start_oldest_first_and_a_live_occurrence_and_every_dependant_wait(site, overlap):
     await site.apply(HOURLY | {"overlap": overlap}, REPORT | {"overlap": overlap})
-    await site.post("rerun/batch", {"run_ids": fail(site, 1, 2, 3, 4)[::-1]})
+    await site.post("rerun/batch", {"run_ids": fail(site, 1, 2, 3, 4)[::-1], "may_have_run": True})
     first = site.start()
     site.advance(5)
     site.finish(first)
@@ -77,9 +77,9 @@ async def test_a_queued_run_that_a_rerun_overtakes_does_not_expire(site):
 
 
 async def test_a_corrected_command_runs_for_the_failed_occurrence_only_on_request(site):
-    await site.apply(HOURLY)
+    await site.apply(HOURLY | HARMLESS)
     (run_id,) = fail(site, 1)
-    await site.apply(HOURLY | FIXED)
+    await site.apply(HOURLY | HARMLESS | FIXED)
     (warning,) = (await site.post("rerun", {"run_id": run_id, "timeout_ms": 5}))["warnings"]
     assert "--current" in warning
     site.finish(site.start(), succeeded=False)
@@ -116,9 +116,9 @@ def test_the_cli_offers_the_current_definition(site):
         key = [] if line.startswith("show") else ["--key", site.key()]  # the cluster's clock is in the past
         return incident.cli_output(site.owner, [*line.split(), *key])
 
-    asyncio.run(site.apply(HOURLY))
+    asyncio.run(site.apply(HOURLY | HARMLESS))
     first, _ = fail(site, 1, 2)
-    asyncio.run(site.apply(HOURLY | FIXED))
+    asyncio.run(site.apply(HOURLY | HARMLESS | FIXED))
     for line in (f"show {first}", "rerun --schedule demo/tick --dry-run", "rerun --schedule demo/tick"):
         assert "--current" in cli(line)
     cli("cancel --schedule demo/tick")
@@ -127,9 +127,9 @@ def test_the_cli_offers_the_current_definition(site):
 
 
 async def test_the_console_offers_the_current_definition(site):
-    await site.apply(HOURLY)
+    await site.apply(HOURLY | HARMLESS)
     first, _ = fail(site, 1, 2)
-    await site.apply(HOURLY | FIXED)
+    await site.apply(HOURLY | HARMLESS | FIXED)
     async with console((site.owner, site.follower), now_ms=lambda: site.clock.now_ms) as pages:
         await pages.sign_in()
         for action, query in (("rerun", f"run_id={first}"), ("rerun-all", "state=Failed&namespace=demo")):

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.live_management import NAME
 from tests.support.management import decoded
-from tests.support.occurrences import HOURLY, REPORT, ScheduleDriver, omitted_hours
+from tests.support.occurrences import HARMLESS, HOURLY, REPORT, ScheduleDriver, omitted_hours
 
 PAY = {"command": {"argv": ["payout"]}}
 PAYOUT = NAME | {"name": "payout", "cron": "30 * * * *"} | PAY
@@ -21,7 +21,7 @@ def site():
 
 async def fail_first_hour(site, *others):
     """Fail the run of hour 1, run the other schedules until 1.75, and return the failed run's ID."""
-    await site.apply(HOURLY, *others)
+    await site.apply(HOURLY | HARMLESS, *others)
     site.advance(0.5, work=True)
     attempt = site.block(1)
     site.finish(attempt, succeeded=False)

@@ -266,7 +266,7 @@ async def test_retention_counts_from_the_resolution_so_a_forced_backfill_passes_
 
 @pytest.mark.parametrize(("decision", "warns"), [("done", True), ("not_needed", False)])
 async def test_a_retiming_warns_before_it_repeats_a_period_that_is_done(site, decision, warns):
-    daily = HOURLY | {"cron": "0 6 * * *", "catch_up": {"policy": "none"}}
+    daily = HOURLY | {"cron": "0 6 * * *", "idempotent": True, "catch_up": {"policy": "none"}}
     await site.apply(daily)
     site.advance(8)
     await resolve_range(site, 6, 6, decision)

@@ -86,7 +86,7 @@ def test_an_outage_is_listed_at_once_pages_once_and_ends_with_a_success():
     [
         (9, {}, ["work_retrying"]),
         (10, {"retry_in_ms": 120_000}, []),
-        (10, {"failure_kind": "retry_requested", "retry_request": "after_stop"}, []),
+        (10, {"failure_kind": "retry_requested", "retry_request": "after_stop", "retry_after_ms": 0}, []),
     ],
     ids=["too few", "RetryLater", "shutdown"],
 )

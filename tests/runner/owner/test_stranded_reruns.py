@@ -20,10 +20,12 @@ def test_a_rerun_that_fits_no_worker_warns_alone_and_in_a_batch(kind, count):
         for again in (False, True):
             _, reply = await cluster.post("/v1/rerun", {"run_id": run_id}, key)
             assert (reply["state"], reply["again"]) == ("Pending", again)
-            warnings = [each for each in reply["warnings"] if "is a manual run" not in each]
+            warnings = [
+                each for each in reply["warnings"] if "is a manual run" not in each and "had effects" not in each
+            ]
             assert ["can block its schedule" in each for each in warnings] == [True] * count
         await cluster.post("/v1/cancel", {"run_id": run_id})
-        (item,) = (await cluster.post(RERUN_BATCH.path, {"run_ids": [run_id]}))[1]["results"]
+        (item,) = (await cluster.post(RERUN_BATCH.path, {"run_ids": [run_id], "may_have_run": True}))[1]["results"]
         assert (item["state"], [item.get("warning")]) == ("Pending", warnings or [None])
 
     in_cluster(scenario)

@@ -8,9 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from functools import wraps
 from importlib import import_module
 
 import pytest
@@ -56,10 +54,6 @@ def pay(run, how: str):
     while how != "listed" and not (RELEASE.exists() or run._cancelled.is_announced):
         time.sleep(0.002)
     raise ConnectionError
-
-@task("checks")
-def checks(run):
-    run.raise_if_cancelled()
 
 @task("pay-async")
 async def pay_async(how: str):
@@ -121,6 +115,11 @@ def later():
     return fencepost.RetryLater(1)
 
 
+class Busy(fencepost.RetryLater):
+    def __init__(self):
+        Exception.__init__(self)  # without a delay
+
+
 class Hopeless(fencepost.PermanentError, ConnectionError):
     pass
 
@@ -169,29 +168,6 @@ def group_it(*others):
     return work
 
 
-def give_up_in_a_helper_thread(run):
-    with ThreadPoolExecutor() as pool:
-        heartbeat = pool.submit(run.raise_if_cancelled)
-    heartbeat.result()  # the function may have charged meanwhile
-
-
-def give_up_beside_a_charge(run):
-    async def check():
-        run.raise_if_cancelled()
-
-    async def both():
-        await asyncio.gather(asyncio.Event().wait(), check())
-
-    asyncio.run(both())
-
-
-def give_up_for_another_attempt(run):
-    other = fencepost.Run(id=run.id, attempt=2, instant=run.instant, idempotency_key="k", fencing_token=1)
-    registry.stop_request(other).caller = registry.current_caller()
-    other.cancel()
-    other.raise_if_cancelled()
-
-
 def wait_for_a_job(_run):
     fencepost.Client("http://testing.invalid", "token").wait("r2")  # it raises before any request
 
@@ -199,17 +175,16 @@ def wait_for_a_job(_run):
 @pytest.mark.parametrize(
     ("react", "kind"),
     [
-        (give_up, ASKED),
+        (give_up, CUT_OFF),
         (raising(later()), ASKED),
-        (group_it(later()), ASKED),
+        (raising(Busy()), ASKED),
+        (raising(ExceptionGroup("", [later()])), ASKED),
+        (group_it(later()), CUT_OFF),
         (group_it(ConnectionError()), CUT_OFF),
         (raising(ConnectionError()), CUT_OFF),
         (raising(KeyError()), CUT_OFF),
         (raising(asyncio.CancelledError()), CUT_OFF),
         (wrap_it, CUT_OFF),
-        (give_up_in_a_helper_thread, CUT_OFF),
-        (give_up_beside_a_charge, CUT_OFF),
-        (give_up_for_another_attempt, CUT_OFF),
         (wait_for_a_job, CUT_OFF),
         (raising(fencepost.PermanentError()), None),
     ],
@@ -220,7 +195,8 @@ async def test_after_a_stop_request(tmp_path, react, kind):
     assert outcome.retry_excluded is (kind == CUT_OFF)
     assert outcome.stop_cause == ("shutdown" if kind == CUT_OFF else None)
     assert outcome.retry_request == ("after_stop" if kind == ASKED else None)
-    if react in {give_up, give_up_in_a_helper_thread, give_up_beside_a_charge, wait_for_a_job}:
+    assert kind != ASKED or outcome.retry_after_ms is not None  # the owner counts no such request without it
+    if react in {give_up, wait_for_a_job}:
         assert "raised asyncio.exceptions.CancelledError" in outcome.evidence
 
 
@@ -245,13 +221,13 @@ async def test_giving_up_while_a_thread_charges_is_an_interruption(tmp_path):
 @pytest.mark.parametrize(("gives_up", "kind"), [(False, CUT_OFF), (True, ASKED)])
 @pytest.mark.parametrize("idempotent", [None, False])
 async def test_an_injected_cancellation_is_no_consent(tmp_path, gives_up, kind, idempotent):
-    async def work(run):
+    async def work():
         try:
             started.set()
             await asyncio.Event().wait()
         finally:
             if gives_up:
-                run.raise_if_cancelled()
+                raise later()
 
     started = asyncio.Event()
     call = await submit(task_engine(tmp_path, work, retry_on=(), idempotent=idempotent))
@@ -259,27 +235,6 @@ async def test_an_injected_cancellation_is_no_consent(tmp_path, gives_up, kind, 
     await started.wait()
     call.interrupt()
     assert ((await outcome).failure_kind, (await outcome).permanent) == (kind, idempotent is False and not gives_up)
-
-
-def own_loop(function):
-    @wraps(function)
-    def wrapper(run):
-        return asyncio.run(function(run))
-
-    return wrapper
-
-
-@pytest.mark.parametrize(
-    "adapter", ["asyncio.run", pytest.param("asgiref", marks=[pytest.mark.host, pytest.mark.gate])]
-)
-async def test_an_async_function_behind_an_adapter_can_give_up(tmp_path, adapter):
-    async def work(run):
-        run.cancel()
-        run.raise_if_cancelled()
-
-    adapt = own_loop if adapter == "asyncio.run" else import_module("asgiref.sync").async_to_sync
-    adapted = await asyncio.to_thread(adapt, work)
-    assert (await outcome_of(tmp_path, adapted)).failure_kind == ASKED
 
 
 @pytest.mark.processes
@@ -303,7 +258,7 @@ async def test_a_failure_before_the_call_keeps_its_retry(tmp_path):
 @pytest.mark.parametrize(
     ("setting", "declared", "reason", "is_final"),
     [
-        (UNSET, None, "permanent", False),
+        (UNSET, None, "shutdown", False),
         (True, None, "shutdown", False),
         (False, None, "interrupted", True),
         (True, False, "interrupted", True),
@@ -325,7 +280,7 @@ async def test_the_log_agrees_with_the_setting(tmp_path, caplog, setting, declar
         ("pay", "listed", None, ASKED),
         ("pay-without-list", "exits", None, None),
         ("pay-without-list", "killed", None, CUT_OFF),
-        ("pay", "gives up", "worker", ASKED),
+        ("pay", "gives up", "worker", CUT_OFF),
         ("pay", "own handler", "worker", CUT_OFF),
         ("pay", "waits", "outside", CUT_OFF),
         ("pay-async", "", "worker", CUT_OFF),
@@ -339,24 +294,7 @@ async def test_an_isolated_task(folder, tmp_path, monkeypatch, name, how, stop, 
         work.interrupt() if stop == "worker" else os.kill(int(started.read_text()), signal.SIGTERM)
     outcome = await work.observe()
     assert (outcome.failure_kind, outcome.permanent, outcome.retry_excluded) == (kind, kind != ASKED, kind != ASKED)
-    assert outcome.retry_request == {"listed": "listed", "gives up": "after_stop"}.get(how)
-
-
-@pytest.mark.processes
-@pytest.mark.usefixtures("kill_leftovers")
-async def test_the_worker_warns_once_of_an_isolated_task_that_checks_for_a_stop(folder, tmp_path, monkeypatch, caplog):
-    engine, counts = isolated_engine(folder, tmp_path, monkeypatch), []
-    for n, is_last in enumerate((True, False, False)):
-        work = await submit(engine, "checks", f"{folder.name}-{n}", is_last=is_last)
-        assert (await work.observe()).succeeded
-        counts.append(caplog.text.count("starts the function from the top"))
-    assert counts == [0, 1, 1]
-
-
-async def test_a_worker_warns_of_a_stop_check_and_of_an_undeclared_list(tmp_path, caplog):
-    engine = task_engine(tmp_path, give_up, retry_on=ConnectionError)
-    await (await submit(engine, is_last=False, idempotent=False)).observe()
-    assert caplog.text.count("starts the function from the top") == 2
+    assert outcome.retry_request == ("listed" if how == "listed" else None)
 
 
 def record(exit_code, cause="exited", **fields):

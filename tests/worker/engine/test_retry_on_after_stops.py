@@ -121,8 +121,7 @@ async def test_on_a_worker(tmp_path, charges, name, is_isolated, cause, how, is_
     assert outcome.permanent is not is_retried
 
 
-@pytest.mark.parametrize(("cause", "how", "is_retried"), MAIN_CASES + OTHER_CASES)
-def test_in_an_applications_tests(charges, name, cause, how, is_retried):
+@pytest.mark.parametrize(("cause", "how"), [case[:2] for case in MAIN_CASES + OTHER_CASES])
+def test_in_an_applications_tests(charges, name, cause, how):
     job = fencepost.testing.Client().submit(name, namespace="shop", id="1", args={"how": how, "simulates": cause})
-    assert job.wait().state == "Failed"
-    assert len(charges.read_text()) == (3 if is_retried else 1)
+    assert (job.wait().state, len(charges.read_text())) == ("Quiesced", 1)

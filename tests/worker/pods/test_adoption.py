@@ -68,7 +68,7 @@ def test_results_timeouts_and_cancellations_outlast_a_worker_and_its_disk(tmp_pa
         runs = [
             jobs.wait_for_attempt(finishes, state="Succeeded", **adopted),
             jobs.wait_for_attempt(cancelled, state="Cancelled", **adopted),
-            jobs.wait_for_attempt(times_out, state="Failed", reason="timeout", **adopted),
+            jobs.wait_for_attempt(times_out, state="Quiesced", reason="interrupted", **adopted),
         ]
         for run in runs:
             audited = {each["op"]: (each["why"] or "").split("/")[0] for each in run["events"]}

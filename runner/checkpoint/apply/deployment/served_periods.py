@@ -42,7 +42,8 @@ def _merge(periods: Sequence[ServedPeriod]) -> ServedPeriod:
     """Return one period that covers these. If one were dropped, a late rerun of its upstream could pay again."""
     from_ms = min(each.from_ms for each in periods)
     until_ms = max(each.until_ms for each in periods)
-    return replace(periods[0], end_ms=until_ms, from_ms=from_ms, until_ms=until_ms, is_merged=True)
+    merged = replace(periods[0], end_ms=until_ms, from_ms=from_ms, until_ms=until_ms, is_merged=True)
+    return replace(merged, guards_undeclared=periods[-1].guards_undeclared)  # the latest has it if any does
 
 
 def _past_parts(commit: Commit, stored: Schedule) -> list[ServedPeriod]:

@@ -52,4 +52,4 @@ def collect_notes(
         yield
     for spec, note in (yield from expect.find_short_expects(specs, timings, now_ms)):
         affected[note].append(spec.qualified_name)
-    return [*policies.describe_undeclared(specs), *(f"{abbreviate(names)}: {note}" for note, names in affected.items())]
+    return [f"{abbreviate(names)}: {note}" for note, names in affected.items()]

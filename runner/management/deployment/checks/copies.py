@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS, ident
 from fencepost.runner.checkpoint.apply.deployment.upstreams import with_current_upstreams
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_ids
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -48,23 +49,25 @@ class _Copy(NamedTuple):
 
     Attributes:
         is_paused: that schedule, or an upstream that the two do not share, is paused without an end.
+        is_payment: one of the two is not idempotent.
     """
 
     spec: ScheduleSpec
     row: Schedule
     is_paused: bool
+    is_payment: bool
 
 
 def check_copies(context: Context) -> Iterator[Finding]:
     """Find each definition that has a copy."""
-    finder = _CopyFinder(context.db, context.op, context.plan, context.commit.now_ms)
+    finder = _CopyFinder(context.db, context.op, context.plan, context.commit)
     unmatched = set(context.created)
     # Two searches, so that existing pairs cannot use up the limit on rows and hide a new one.
     for copy in finder.find(context.created):
         unmatched.discard(copy.spec.full_name)
         yield Finding.of_caution(_caution_of(copy), _code_of(copy, finder.set_name))
     if finder.has_stopped_early:
-        unchecked = [spec for spec in context.op.schedules if spec.full_name in unmatched and spec.idempotent is False]
+        unchecked = [spec for spec in context.op.schedules if spec.full_name in unmatched and finder.is_payment(spec)]
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
     for copy in finder.find(context.declared.keys() - context.created):
         yield Finding.of_caution(_caution_of(copy), Code.EXISTING_COPY)
@@ -76,11 +79,11 @@ def check_enabled_copies(commit: Commit, row: Schedule) -> Iterator[Finding]:
     """Find the work that is not idempotent, and that runs twice now that this schedule is enabled."""
     rows = {each.spec.full_name: each for each in _with_dependants(commit, row)}
     op = Apply(UNSENT, (), tuple(each.spec for each in rows.values()))
-    finder = _CopyFinder(commit.tables, op, Deployment(rows), commit.now_ms)
+    finder = _CopyFinder(commit.tables, op, Deployment(rows), commit)
     for copy in finder.find(rows):
-        if _is_payment(copy) and not copy.is_paused:
+        if copy.is_payment and not copy.is_paused:
             yield Finding(Code.ENABLED_COPY, copy.spec.qualified_name, {"other": copy.row.spec.qualified_name})
-    if finder.has_stopped_early and any(spec.idempotent is False for spec in op.schedules):
+    if finder.has_stopped_early and any(map(finder.is_payment, op.schedules)):
         yield Finding(Code.UNCHECKED_COPIES, row.spec.qualified_name)
 
 
@@ -92,12 +95,8 @@ def _with_dependants(commit: Commit, row: Schedule) -> Iterator[Schedule]:
             yield from _with_dependants(commit, dependant)
 
 
-def _is_payment(copy: _Copy) -> bool:
-    return copy.spec.idempotent is False or copy.row.spec.idempotent is False
-
-
 def _code_of(copy: _Copy, set_name: str | None) -> Code:
-    if not _is_payment(copy):
+    if not copy.is_payment:
         return Code.HARMLESS_COPY
     # Only a named set shows that one author declared both, and has stopped declaring one.
     is_same_set = set_name is not None and copy.row.set_name == set_name
@@ -117,11 +116,12 @@ def _caution_of(copy: _Copy) -> Caution:
 class _CopyFinder:
     """Compares schedules by their chains: each schedule, followed by its upstreams up to the one with a calendar."""
 
-    def __init__(self, db: sqlite3.Connection, op: Apply, plan: Deployment, now_ms: int) -> None:
+    def __init__(self, db: sqlite3.Connection, op: Apply, plan: Deployment, commit: Commit) -> None:
         self.set_name = op.origin.set_name if op.origin else None
         self.has_stopped_early = False
         self._db = db
-        self._now_ms = now_ms
+        self._now_ms = commit.now_ms
+        self._version = commit.version
         self._specs = [spec for spec in with_current_upstreams(db, op.schedules, plan.new_names) if not spec.is_rule]
         self._digests = {spec.full_name: digests_of(spec) for spec in self._specs}
         self._links: dict[FullName, _Link | None] = {}
@@ -148,12 +148,18 @@ class _CopyFinder:
             if not self._can_run(chain):
                 continue
             rows = omitted.get(self._identity_of(chain), ())
-            similar = [_Copy(spec, row, self._is_paused(row, beside=chain)) for row in rows]
+            similar = [
+                _Copy(spec, row, self._is_paused(row, beside=chain), self.is_payment(spec) or self.is_payment(row.spec))
+                for row in rows
+            ]
             similar.sort(key=partial(_harm_of, set_name=self.set_name), reverse=True)
             for copy in similar[:_MAX_COMPARED]:
                 if self._can_run(self._chain_of(copy.row.spec.full_name), beside=chain):
                     yield copy
                     break
+
+    def is_payment(self, spec: ScheduleSpec) -> bool:
+        return is_not_idempotent(spec, self._version)
 
     def _is_paused(self, row: Schedule, beside: Sequence[_Link]) -> bool:
         shared = {link.spec.full_name for link in beside}
@@ -162,7 +168,7 @@ class _CopyFinder:
 
     def find_retimed(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
         """Yield each of these definitions that may be both a rename and a retiming of a payment."""
-        specs = [spec for spec in self._specs if spec.full_name in names and spec.idempotent is False]
+        specs = [spec for spec in self._specs if spec.full_name in names and self.is_payment(spec)]
         if not specs:
             return
         by_target = defaultdict[Hashable, list[Schedule]](list)

@@ -10,6 +10,7 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, next_run
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.management.deployment.checks.retiming import Retiming
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
@@ -27,9 +28,8 @@ _MAX_COUNTED: Final = 200
 def read_payments(context: Context, retiming: Retiming) -> list[ScheduleSpec]:
     """Return the dependants that are not idempotent, and that take their times from a retimed definition."""
     chain = chain_after_apply(context.commit, retiming.spec, retiming.row, context.plan, context.declared)
-    return [
-        spec for spec, _ in chain if isinstance(spec.trigger, After) and spec.idempotent is False and not spec.shadow
-    ]
+    dependants = [spec for spec, _ in chain if isinstance(spec.trigger, After) and not spec.shadow]
+    return [spec for spec in dependants if is_not_idempotent(spec, context.commit.version)]
 
 
 def check_frequency(context: Context, retiming: Retiming, payments: list[ScheduleSpec]) -> Iterator[Finding]:

@@ -173,7 +173,7 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
     if holder is None or stays_replaced or until_ms <= edit.now_ms:
         return
     spec, served = edit.spec, () if edit.row is None else edit.row.served_periods
-    is_surplus = spec.idempotent is False and any(each.covers(following.at_ms) for each in served)
+    is_surplus = any(each.guards(spec) and each.covers(following.at_ms) for each in served)
     caution = Caution(
         Code.REPEATED_PERIOD.value,
         spec.qualified_name,

@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.similar_schedules import find_namesakes, find_payment_elsewhere
 from fencepost.runner.management.deployment.checks.times import has_ended
@@ -26,7 +27,7 @@ from fencepost.runner.target_fields import task_or_work_of, work_of
 
 def check_other_namespaces(context: Context) -> Iterator[Finding]:
     """Find each schedule whose name or work its set also keeps in another namespace, if the caller can see that."""
-    op, plan = context.op, context.plan
+    op, plan, version = context.op, context.plan, context.commit.version
     if not op.origin or op.origin.source == "client":
         return
     handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *context.declared, *(op.withdrawn or ())}
@@ -46,14 +47,15 @@ def check_other_namespaces(context: Context) -> Iterator[Finding]:
     payment_ids = []
     if set_name is not None and arriving:
         payment_ids = find_payment_elsewhere(context.db, arriving, handled, set_name, visible, MAX_ROWS)
-        pairs += _pair_by_work(arriving, schedule_lists.by_id(context.db, payment_ids), context.commit.now_ms)
+        rows = [row for row in schedule_lists.by_id(context.db, payment_ids) if is_not_idempotent(row.spec, version)]
+        pairs += _pair_by_work(arriving, rows, context.commit.now_ms)
 
     for spec, row in pairs:
         caution = Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
         yield Finding.to_record(schedule_ops.Finding(caution))
     if set_name is not None and MAX_ROWS in {len(namesake_ids), len(payment_ids)}:
         reported = {spec.full_name for spec, _ in pairs}
-        unchecked = [spec for spec in arriving if spec.full_name not in reported and spec.idempotent is False]
+        unchecked = [spec for spec in arriving if spec.full_name not in reported and is_not_idempotent(spec, version)]
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
 
 

@@ -12,6 +12,7 @@ from typing import Final
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.checks.retiming import find_repeat, read_retiming
 from fencepost.runner.management.deployment.context import Context
@@ -31,7 +32,7 @@ _MAX_PAIRS: Final = 20
 def check_replacements(context: Context) -> Iterator[Finding]:
     if not context.plan.removed:
         return
-    for new, old in islice(_find_pairs(context.op, context.plan), _MAX_PAIRS):
+    for new, old in islice(_find_pairs(context.op, context.plan, context.commit.version), _MAX_PAIRS):
         as_replacement = Deployment(context.plan.rows, replaced={new.full_name: old})
         retiming = read_retiming(context.commit, new, as_replacement, context.declared)
         if retiming is None:
@@ -47,7 +48,7 @@ def check_replacements(context: Context) -> Iterator[Finding]:
         yield Finding(Code.POSSIBLE_REPLACEMENT, new.qualified_name, facts)
 
 
-def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+def _find_pairs(op: Apply, plan: Deployment, version: int) -> Iterator[tuple[ScheduleSpec, Schedule]]:
     """Pair new schedules with the pruned ones of their program, except those that an equal target already links."""
     arriving = defaultdict[Hashable, list[ScheduleSpec]](list)
     for spec in plan.created(op.schedules):
@@ -64,5 +65,5 @@ def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Sch
         if len(specs) * len(leaving[key]) > _MAX_PAIRS_PER_PROGRAM:
             continue
         for new, old in product(specs, leaving[key]):
-            if new.idempotent is False or old.spec.idempotent is False:
+            if is_not_idempotent(new, version) or is_not_idempotent(old.spec, version):
                 yield new, old

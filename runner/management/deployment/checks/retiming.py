@@ -32,9 +32,11 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -78,7 +80,7 @@ class Retiming:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
         is_required: it has a calendar of its own, and is required or leads to required work.
-        is_critical: it or a dependant is required, or is under `idempotent = false`.
+        is_critical: it or a dependant is required, or is not idempotent.
         is_only_delayed: its times stay, but it has a later `start`.
         dated_last: `last` with its UTC offset; None if its zone is unknown.
         dated_earlier: the run of an earlier definition that has the latest local time, even if its record is lost.
@@ -100,6 +102,7 @@ class Retiming:
     is_only_delayed: bool = False
     dated_last: Dated | None = None
     dated_earlier: Dated | None = None
+    guards_undeclared: bool = False
     root: Schedule | None = None
     upstream_change: _UpstreamChange | None = None
     manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
@@ -164,7 +167,7 @@ def read_retiming(
     is_required = not isinstance(spec.trigger, After) and bool(spec.required or has_required_dependant(commit, row))
     guarded = read_guarded_work(commit, spec, row, plan, declared)
     chain = chain_after_apply(commit, spec, row, plan, declared)
-    is_critical = is_required or any(each.required or each.idempotent is False for each, _ in chain)
+    is_critical = is_required or any(each.required or is_not_idempotent(each, commit.version) for each, _ in chain)
     manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
     upstream_change = _upstream_change(spec, plan)
@@ -181,6 +184,7 @@ def read_retiming(
         is_only_delayed,
         dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
         dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
+        guards_undeclared=commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT),
         root=shifted,
         upstream_change=upstream_change,
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
@@ -410,7 +414,7 @@ def _dated_with_manual_run(retiming: Retiming, history: History, manual_ms: int)
 
 
 def _last_manual_run_ms(retiming: Retiming) -> int:
-    """Return when the last manual run under `idempotent = false` was triggered, or -1."""
+    """Return when the last manual run that is not idempotent was triggered, or -1."""
     return max(retiming.guarded.manual_runs_ms.values(), default=-1)
 
 
@@ -427,6 +431,8 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
     last_ms, _, _, dated = _possible_history(retiming, head, now_ms)
     if dated is not None:
         found = [replace(each, latest_local=(dated.at_ms, dated.utc_offset_s)) for each in found]
+    if retiming.guards_undeclared:
+        found = [replace(each, guards_undeclared=True) for each in found]
     periods = tuple(
         replace(each, former_ids=guarded.former_ids, last_ms=max(last_ms or 0, each.last_ms or 0) or None)
         for each in found

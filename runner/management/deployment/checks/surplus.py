@@ -11,6 +11,7 @@ from fencepost.runner.calendar.retiming import start_after
 from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -23,7 +24,7 @@ from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, Served
 
 
 class GuardedWork(NamedTuple):
-    """The work under `idempotent = false` that has a retimed schedule's times.
+    """The work that is not idempotent, and has a retimed schedule's times.
 
     Attributes:
         last_runs_ms: the `last_possible_run_ms` of each such schedule, by NAMESPACE/NAME.
@@ -55,7 +56,7 @@ def read_guarded_work(
     default_run_ms = -1
     other_work = {}
     for definition, link in chain_after_apply(commit, spec, row, plan, declared):
-        if definition.idempotent is False and not definition.shadow:
+        if is_not_idempotent(definition, commit.version) and not definition.shadow:
             own_ids = former_ids if link is row else ()
             name = definition.qualified_name
             last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, before_ms)

@@ -28,8 +28,8 @@ def _find_call_problems(context: Context) -> Iterator[Finding]:
         if each.call is None:
             continue
         name = f"{each.namespace}/{each.name}"
-        texts = [fleet.describe_missed_defaults(each.call, each), fleet.describe_unprotected_schedule(each.call, each)]
-        yield from (Finding(Code.WORKER_MISMATCH, name, {"text": text}) for text in texts if text)
+        if text := fleet.describe_missed_defaults(each.call, each):
+            yield Finding(Code.WORKER_MISMATCH, name, {"text": text})
         if context.request.is_retry:  # it is too late to refuse, whichever workers have connected since
             continue
         if problem := find_base64_problem(fleet, each.call, each.pool, each.namespace, base64_args):

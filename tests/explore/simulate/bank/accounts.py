@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from tests import promises
 
 SETTINGS = {False: "false", None: "not set", True: "true"}
+DEFAULT_SINCE = 12
+"""The cluster version from which work that declares nothing is not idempotent."""
 
 
 @dataclass(eq=False)
@@ -21,6 +23,7 @@ class Payment:
         task_forbids: its worker's own code says `idempotent=False`, which even older voters obey.
         end: how its function or command stopped; None before that.
         is_falsely_attested: a person stated that it had stopped, before it had.
+        must_stay_stopped: it declares nothing, paid, and was then cut off under the default of `DEFAULT_SINCE`.
     """
 
     occurrence: object
@@ -32,12 +35,14 @@ class Payment:
     end: str | None = None
     was_asked_to_stop: bool = False
     is_falsely_attested: bool = False
+    must_stay_stopped: bool = False
 
 
 class Bank:
     """Takes money whenever a launch asks. It ignores idempotency keys, and no restore rolls it back."""
 
-    def __init__(self, report, counts=None):
+    def __init__(self, report, counts=None, *, version=lambda: DEFAULT_SINCE):
+        self._version = version
         self._report, self.counts = report, Counter() if counts is None else counts
         self._payments, self._requests = defaultdict(list), Counter()
         self._assumed_harmless = set()  # occurrence and number of the request
@@ -77,6 +82,7 @@ class Bank:
         if not earlier:
             return
         self.counts[f"bank: retries under {SETTINGS[payment.idempotent]}, last launch {_fate(earlier[-1])}"] += 1
+        self._report_all(payment, promises.check_default(repeats_payment=earlier[-1].must_stay_stopped))
         for each in earlier if payment.idempotent else ():
             found = promises.check_retry_follows_stop(
                 is_running=each.end is None, is_falsely_attested=each.is_falsely_attested
@@ -99,11 +105,20 @@ class Bank:
         if payment.idempotent is False and (payment.occurrence, payment.requests) in self._assumed_harmless:
             effects = sum(each.has_paid for each in self._payments[payment.occurrence])
             self._report_all(payment, promises.check_single_effect(effects))
+        if self._is_under_default(payment) and (payment.occurrence, payment.requests) in self._assumed_harmless:
+            paid_before = any(each.has_paid and each not in series for each in self._payments[payment.occurrence])
+            self._report_all(payment, promises.check_default(repeats_payment=paid_before))
 
     def stopped(self, payment, how, *, was_asked=False):
         payment.end, payment.was_asked_to_stop = how, was_asked
         if payment.idempotent is False and payment.has_paid:
             self.counts[f"bank: paid under false, and {_fate(payment)}"] += 1
+        if self._is_under_default(payment) and payment.has_paid and (was_asked or how in {"stopped", "killed"}):
+            payment.must_stay_stopped = True
+            self.counts["bank: paid without a setting, and was cut off"] += 1
+
+    def _is_under_default(self, payment):
+        return payment.idempotent is None and self._version() >= DEFAULT_SINCE
 
     def _report_all(self, payment, violations):
         for violation in violations:

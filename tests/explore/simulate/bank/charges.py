@@ -19,6 +19,13 @@ class Declined(ValueError):
     """The bank has refused. It is the only failure that a `retry_on` may list under `false`."""
 
 
+class Unpaid(RetryLater):
+    """A request for a retry after the usual backoff."""
+
+    def __init__(self):
+        Exception.__init__(self)
+
+
 _ERRORS = {
     "loses the reply": lambda: ConnectionError("the bank did not answer"),
     "fails permanently": lambda: PermanentError("the account is closed"),
@@ -26,7 +33,7 @@ _ERRORS = {
     "retries later": lambda: RetryLater(3),
 }
 _REFUSALS = ("is declined", "retries later")
-_REACTIONS = ("continues", "aborts", "checks", "returns")
+_REACTIONS = ("continues", "aborts", "checks", "always checks", "returns")
 
 
 class Charge(NamedTuple):
@@ -35,9 +42,8 @@ class Charge(NamedTuple):
     Attributes:
         pays_at: after how many steps the bank takes the money, or `NEVER`.
         ending: "returns", `KILLS_WORKER`, or a key of `_ERRORS`.
-        on_stop: "continues" or "returns". "aborts" raises: an async task lets `CancelledError` escape. "checks" calls
-            `raise_if_cancelled` before the payment, and continues after it. "always checks" also calls it after the
-            payment, which is safe only with one attempt.
+        on_stop: "continues" or "returns". "aborts" raises: an async task lets `CancelledError` escape. "checks" asks
+            for a retry before the payment, and continues after it. "always checks" calls `raise_if_cancelled`.
     """
 
     pays_at: int
@@ -87,7 +93,9 @@ async def call_async(charge, run, pay):
 def _gives_up(charge, run, step, error):
     """React to a stop request: return whether the task returns now, or raise."""
     has_paid = charge.pays_at <= step
-    if charge.on_stop == "always checks" or (charge.on_stop == "checks" and not has_paid):
+    if charge.on_stop == "checks" and not has_paid and run.cancelled:
+        raise Unpaid
+    if charge.on_stop == "always checks":
         run.raise_if_cancelled()
     if charge.on_stop == "aborts":
         raise error

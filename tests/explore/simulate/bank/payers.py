@@ -21,7 +21,7 @@ class Payers:
     """
 
     def _set_up_payers(self):
-        self._bank = Bank(self.report, self.oracle.counts)
+        self._bank = Bank(self.report, self.oracle.counts, version=lambda: self.cluster.version)
         self._payers, self._schedule_times, self._payments = {}, {}, {}
         self._current, self._current_at_backup = {}, {}  # each schedule's setting
         self._occurrences, self._closed = {}, {}  # by run ID; why an occurrence must not launch
@@ -122,7 +122,7 @@ class Payers:
                 self._closed.pop(self._occurrences[run_id], None)
 
     async def do_rerun_payer_in_bulk(self, name):
-        """Rerun work that was submitted as idempotent, without an override."""
+        """Rerun work without an override, which consents to a repeat only if the work is idempotent."""
         for run_id in sorted(self._runs[name]):
             accepted, reply = await self._post("rerun/batch", {"run_ids": [run_id]})
             if accepted and not reply["results"][0]["refusal"]:

@@ -175,6 +175,7 @@ def _incidents(random, names):
         [drain, ("wait", 30), *reruns],
         [kill, ("attest",), *reruns],
         [reboot, kill],
+        [drain, ("wait", 90), *(("rerun_payer_in_bulk", name) for name in names)],
         [random.choice((drain, kill)), *edits],
         [*edits, random.choice((drain, kill)), ("attest",)],
         [("wait", 15), *edits],

@@ -17,7 +17,7 @@ CLAIMED_WITHIN_S = 0.5
 
 class JobScenario(Payers, Deployment):
     def _create_oracle(self):
-        return Oracle(self.cluster.now_s, self.report)
+        return Oracle(self.cluster.now_s, self.report, lambda: self.cluster.version)
 
     async def _set_up(self):
         self._requests, self._backup, self._bulk_actions = [], None, []
@@ -170,6 +170,8 @@ class JobScenario(Payers, Deployment):
         if action == "cancel":
             body |= {"jobs": [{"namespace": NAMESPACE, "id": each} for each in jobs]}
             body |= {"only_pending": "Active" not in state}
+        else:
+            body |= {"may_have_run": True}  # these jobs declare nothing; the bank's payers rerun without it
         _, reply = await self._post(f"{action}/batch", body, key)
         subjects = [*zip(jobs, jobs, strict=True), *runs.items()]
         for (subject, job_id), result in zip(subjects, reply["results"], strict=True) if "results" in reply else ():

@@ -18,6 +18,7 @@ from tests.explore.simulate.loop import Loop, Task
 from tests.explore.simulate.operations.cluster import SLOTS, TIMING, Cluster, Worker
 from tests.explore.simulate.operations.oracle import Oracle
 from tests.explore.simulate.operations.timetable import OFFSETS_S, START_S, TRIGGER_KEYS, ZONE, seconds, timestamp
+from tests.support.occurrences import HARMLESS
 from tests.support.zones import zone_with
 
 NAMESPACE = "demo"
@@ -162,7 +163,8 @@ class Scenario:
     # ---- schedules
 
     async def do_apply(self, name, definition):
-        body = {"schedules": [{"namespace": NAMESPACE, "name": name, **definition}]}
+        # The oracle expects every occurrence to run. Other kinds check the repeats that a retiming skips.
+        body = {"schedules": [{"namespace": NAMESPACE, "name": name, **HARMLESS, **definition}]}
         if reply := await self._post("apply", body, may_refuse=bool({"at", "triggers", "after"} & definition.keys())):
             self.oracle.applied(name, definition, reply["schedules"][0]["schedule_id"])
 

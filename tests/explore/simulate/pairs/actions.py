@@ -155,9 +155,9 @@ class Operator:
         return outcome
 
     async def _should_rename_predecessor(self, command, declarations):
-        """Return whether to give the dependant `renamed_from`. Under `false`, only the dry run's note prompts that."""
+        """Return whether to give the dependant `renamed_from`. Unless it is idempotent, only a note prompts that."""
         old, new = self._oracle.intent.idempotent, self.project.idempotent
-        if old is not False and new is not False:
+        if not any(map(self._oracle.forbids_repeat, (old, new))):
             return old != new and Precaution.STATE_AN_EDITED_RENAME in self._scenario.precautions
         preview = await self._apply(self._with_set(f"{command} --dry-run"), declarations, ALERTS)
         advice = rf'{_DEPENDANT}: may repeat the current period .* add renamed_from = "{PREDECESSOR}"'
@@ -215,7 +215,7 @@ class Operator:
         if "max_runs" in project.policies:
             # Once those are used up, the old schedule is no copy, and a new name asks for a new series of runs.
             release = replace(release, renamed_from=intent.name)
-        elif project.idempotent is not False:  # such work gets only a note, which the dry run shows
+        elif not self._oracle.forbids_repeat(project.idempotent):  # such work gets only a note, which the dry run shows
             preview = await self._apply(self._with_set("apply --dry-run"), project.declarations(release), ALERTS)
             release = _with_advised_rename(release, "\n".join(preview.output))
         # Without a set, or during a pause, only `--strict` refuses a copy.
@@ -484,12 +484,14 @@ class Operator:
     async def rerun_all(self, state=None):
         since = datetime.fromtimestamp(self._cluster.now_s(), UTC) - timedelta(days=30)
         words, options = (f"--state {state}", {"state": state}) if state else ("", {})
+        if self.project.idempotent is None:  # otherwise most plans would rerun nothing in bulk
+            words, options = f"{words} --may-have-run", options | {"may_have_run": True}
         succeeded, changed = await self._bulk("rerun", f"--ended-since 30d {words}", options | {"ended_since": since})
         for work in changed:
             self._oracle.requested("rerun --namespace", work, {UNKNOWN} if state else ())
         self._oracle.requested_together(changed)
         last = {each.work: (each.execution.behaviour, each.execution.end) for each in self._oracle.launches()}
-        # A bulk rerun passes over work that may have had an effect, if it or its schedule says `false`.
+        # A bulk rerun passes over work that may have had an effect, unless it is idempotent.
         passed_over = {each.work for each in self._oracle.launches() if self._oracle.may_be_under_false(each)}
         for work in map(work_of, self.listing.in_state(state or "Failed")):
             is_permanent = last.get(work) == ("fails permanently", "failed") and not state

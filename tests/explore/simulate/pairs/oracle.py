@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from tests.explore.simulate.bank.accounts import Bank
+from tests.explore.simulate.bank.accounts import DEFAULT_SINCE, Bank
 from tests.explore.simulate.pairs.timetable import Timetable
 
 # What the cluster knows about a launch. Each but FAILED is also the override that allows repeating it.
@@ -158,7 +158,7 @@ class Oracle:
         resolved: the `ResolvedWork`. It, `required` (the `RequiredWork`) and `periods` are informed of commands.
     """
 
-    def __init__(self, clock, report):
+    def __init__(self, clock, report, version):
         self._clock, self._report = clock, report
         self.counts, self.intent, self.attempts = Counter(), Intent(), 1
         self.owed, self.due_s, self.holds = {}, {}, {}
@@ -169,10 +169,11 @@ class Oracle:
         self._rerun_as_idempotent = set()
         self._withdrawable, self._has_declared_true = set(), False
         self._promised_versions = {}
-        self.has_had_doubt = self.was_warned_of_redefinition = self._has_declared_false = False
+        self.has_had_doubt = self.was_warned_of_redefinition = False
+        self._settings = set()  # each `idempotent` that the schedule has had
         self._predecessor_until_s = 0
         self.resolved = self.required = self.periods = None
-        self.bank = Bank(report, self.counts)
+        self.bank, self._version = Bank(report, self.counts, version=version), version
 
     def launches(self):
         return self._launches
@@ -185,7 +186,8 @@ class Oracle:
         if self.intent.has_predecessor:
             self._predecessor_until_s = max(self._predecessor_until_s, self._clock.wall_ms() / 1000)
         before, self.intent = self.intent, replace(self.intent, **changes)
-        self._has_declared_false |= self.intent.idempotent is False
+        if "idempotent" in changes:
+            self._settings.add(self.intent.idempotent)
         self._has_declared_true |= self.intent.idempotent is True
         if self.intent.idempotent is False:
             for work in self._rerun_as_idempotent | self._withdrawable:
@@ -344,8 +346,17 @@ class Oracle:
         self.bank.started(launch.payment)
 
     def may_be_under_false(self, launch):
-        """Return whether a launch declared `false`, or its schedule has done so since."""
-        return launch.execution.declared is False or (self._has_declared_false and not launch.work.startswith("job:"))
+        """Return whether a launch was not idempotent, or its schedule has been so since."""
+        if self.forbids_repeat(launch.execution.declared):
+            return True
+        return self.has_forbidden_repeats and not launch.work.startswith("job:")
+
+    def forbids_repeat(self, idempotent):
+        return idempotent is False or (idempotent is None and self._version() >= DEFAULT_SINCE)
+
+    @property
+    def has_forbidden_repeats(self):
+        return any(map(self.forbids_repeat, self._settings))
 
     def paid(self, execution):
         for launch in self._launches:

@@ -4,7 +4,7 @@ Each due occurrence of required work has succeeded, was closed by a person or a 
 within its time limit, or has paged. So has a pause without an end that has stopped required work for a day.
 Conversely, nothing is outstanding that succeeded, was resolved, was excused or predates
 the setting. Work that is neither certainly due nor certainly exempt may be either, but stays outstanding once it is.
-An occurrence that a retiming adds to a period under `idempotent = false` may be outstanding without being required.
+An occurrence that a retiming adds to a period, unless it is idempotent, may be outstanding without being required.
 """
 
 import copy
@@ -109,7 +109,7 @@ class RequiredWork:
         self._executions, self._inspected_s = {}, 0
         self.within_s = DAY_S
         self._ever_required = set()  # schedules and jobs
-        self._has_retimed = self._has_declared_false = False
+        self._has_retimed = False
         self._surplus = set()  # outstanding works that a retiming added to a period
         self._rewound = set()  # outstanding works that the next inspection may find taken back
 
@@ -140,7 +140,6 @@ class RequiredWork:
     def asked(self, before, after):
         """Record a change of the operators' intent."""
         self._has_retimed |= before.timetable != after.timetable
-        self._has_declared_false |= after.idempotent is False
         if before.calendar == after.calendar:
             return
         self._count(before)
@@ -164,7 +163,7 @@ class RequiredWork:
         is_held_back = row.get("reason") == "earlier_definition" and bool(
             row.get("outstanding") or row.get("resolution")
         )
-        return is_held_back and self._has_retimed and self._has_declared_false
+        return is_held_back and self._has_retimed and self._oracle.has_forbidden_repeats
 
     def _count_day_left_out(self, before, after):
         """Count today's occurrence as due if a retiming has moved it from the future to the past."""

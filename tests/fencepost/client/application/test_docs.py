@@ -18,7 +18,7 @@ def test_the_how_to_postpones_a_job_and_reruns_only_temporary_failures(monkeypat
     def charge(run):
         calls.append(run.job_id)
         if run.attempt == 1:
-            raise fencepost.PermanentError if run.job_id == "Declined" else ConnectionError
+            raise fencepost.PermanentError if run.job_id == "Declined" else fencepost.RetryLater(after=0)
 
     client = fencepost.testing.Client()
     for job_id, delay in [("Declined", 1), ("Offline", 2), ("customer-7/order-42", 60)]:

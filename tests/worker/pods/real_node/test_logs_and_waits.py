@@ -31,7 +31,7 @@ def test_cancelled_and_timed_out_pods_keep_their_last_lines(jobs):
         jobs.wait_for_text("working", "logs", run_id)
         jobs.cluster.cli("cancel", run_id)
     for run_id in cancelled + timed_out:
-        jobs.wait_for_state(run_id, "Cancelled", "Failed")
+        jobs.wait_for_state(run_id, "Cancelled", "Quiesced")
     wait_for("the pods to be deleted", lambda: not jobs.pods())
     found = [logs(jobs, run_id) for run_id in cancelled + timed_out]
     assert [(each["stdout"], each["loss"]) for each in found] == [("working\nstopping\n", None)] * 8

@@ -26,12 +26,12 @@ def test_all_containers_exit_with_0(pods):
     pods.expect(run_id, "Succeeded", starts=[["setup", "job", "other"]], record="succeeded")
 
 
-def test_failures_are_retried(pods):
+def test_failures_are_retried_but_a_kill_is_not(pods):
     hungry = pods.container("exec dd if=/dev/zero of=/dev/null bs=200M", resources={"limits": {"memory": "32Mi"}})
     fails, oom = pods.trigger("fails", "exit 3", schedule=RETRY), pods.trigger("oom", hungry, schedule=RETRY)
     init = pods.trigger("init-fails", "true", initContainers=[pods.container("exit 4", "setup")], schedule=RETRY)
     pods.expect(fails, "Failed", "exit", starts=TWICE, evidence=["exit code 3"], record="failed")
-    pods.expect(oom, "Failed", "exit", starts=TWICE)
+    pods.expect(oom, "Quiesced", "interrupted", starts=ONCE)
     pods.expect(init, "Failed", "exit", starts=[["setup"]] * 2, evidence=["exit code 4"], record="init-failed")
 
 
@@ -56,9 +56,9 @@ def test_an_interrupted_pod_that_exits_with_0_is_neither_a_success_nor_retried(p
     pods.expect(deadline, "Quiesced", "interrupted", starts=ONCE, evidence=["DeadlineExceeded"], record="deadline")
 
 
-def test_a_container_that_never_exits_fails_at_the_timeout(pods):
+def test_a_container_that_never_exits_is_interrupted_at_the_timeout(pods):
     run_id = pods.trigger("proxy", "true", pods.container(WAIT, "proxy"), schedule='pod.timeout = "15s"')
-    pods.expect(run_id, "Failed", "timeout", starts=[["job", "proxy"]])
+    pods.expect(run_id, "Quiesced", "interrupted", starts=[["job", "proxy"]])
 
 
 def test_a_pod_that_finished_before_a_drain_succeeds(pods):
@@ -110,7 +110,11 @@ def test_a_pod_evicted_for_its_storage_limit_needs_no_attestation(pods):
     """The kubelet removes an evicted container at once, and may do so before it reads the exit code."""
     limits = {"limits": {"ephemeral-storage": "1Mi"}}
     fill = "head -c 5000000 /dev/zero > /tmp/big"
-    killed = pods.trigger("storage-killed", pods.container(f"{fill}; {WAIT}", resources=limits))
+    killed = pods.trigger(
+        "storage-killed",
+        pods.container(f"{fill}; {WAIT}", resources=limits),
+        schedule="idempotent = true\nretry.attempts = 1",
+    )
     graceful = pods.trigger("storage-graceful", pods.container(f"{fill}; {exits_on_sigterm(0)}", resources=limits))
     for run_id, usual, reason, record in ((killed, "Failed", "exit", "evicted"), (graceful, "Succeeded", None, None)):
         if pods.wait_for_state(run_id, usual, "Quiesced", within_s=200)["state"] == usual:
