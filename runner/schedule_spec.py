@@ -189,11 +189,12 @@ class ScheduleSpec(Struct, frozen=True):
         expect_s: the schedule is overdue this long after its last success.
         shadow: record occurrences without running them, while another scheduler does.
         params: declared parameters. `target` excludes their values; see `fencepost.runner.params`.
-        required: its occurrences can be outstanding; see `checkpoint.states.outstanding`. It is never False.
+        required: as declared; see `is_required`. It is never False before cluster version 12.
         idempotent: whether a repeat of its work is harmless; see `checkpoint.states.repeats`.
         required_within_s: required work is late after this long; see `checkpoint.states.lateness` for the default.
         once: at most one run of its `id` launches for each period; see `checkpoint.apply.once`.
         shift: moves occurrences to business days. Each keeps its scheduled time as its identity.
+        required_by_default: what applies if `required` is unset. The owner derives it, and it is never False.
     """
 
     namespace: str
@@ -228,6 +229,17 @@ class ScheduleSpec(Struct, frozen=True):
     required_within_s: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     once: Once | UnsetType = UNSET
     shift: Shift | UnsetType = UNSET
+    required_by_default: bool | UnsetType = UNSET
+
+    @property
+    def is_required(self) -> bool:
+        """Whether its occurrences can be outstanding; see `checkpoint.states.outstanding`."""
+        return bool(self.required_by_default if self.required is UNSET else self.required)
+
+    @property
+    def is_required_by_default(self) -> bool:
+        """Whether it is required without declaring that."""
+        return self.required is UNSET and self.required_by_default is True
 
     @property
     def full_name(self) -> FullName:
@@ -271,6 +283,8 @@ class ScheduleSpec(Struct, frozen=True):
         return self.endpoint if self.is_delivery else None
 
 
+DERIVED_FIELDS: Final = frozenset({"schedule_id", "required_by_default"})
+"""The fields of a `ScheduleSpec` that nobody declares. A difference in them is no edit."""
 _TARGET: Final = ScheduleSpec.__struct_fields__.index("target")
 
 
@@ -417,7 +431,7 @@ def max_lateness_ms(spec: ScheduleSpec) -> int:
 
 
 def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) -> list[str]:
-    """Return the schedule file keys whose values differ between two definitions, ignoring their IDs.
+    """Return the schedule file keys whose values differ between two definitions, ignoring `DERIVED_FIELDS`.
 
     Args:
         exact: compare targets as encoded. Their arguments are untyped, and in Python `1 == 1.0 == True`.
@@ -426,7 +440,7 @@ def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) ->
     if exact and not differs[_TARGET]:
         differs[_TARGET] = target_bytes(new.target) != target_bytes(old.target)
     keys = compress(new.__struct_fields__, differs)
-    return [_FILE_KEYS.get(key, key) for key in keys if key != "schedule_id"]
+    return [_FILE_KEYS.get(key, key) for key in keys if key not in DERIVED_FIELDS]
 
 
 def last_occurrence_ms(spec: ScheduleSpec) -> int | None:

@@ -275,7 +275,7 @@ def task(
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
     timeout: Duration | None = None,
     aliases: str | Collection[str] = (),
-    required: bool = False,
+    required: bool | None = None,
     required_within: Duration | None = None,
     idempotent: bool | None = None,
 ) -> Callable[[F], F]:
@@ -291,9 +291,9 @@ def task(
         retry_on: retry only these exceptions and `RetryLater`; by default any, or none if `idempotent` is False.
         timeout: the default limit on each attempt.
         aliases: earlier names, by which stored jobs and schedules may still call it.
-        required: by default, a job or occurrence that fails or is skipped stays outstanding until it succeeds or is
-            resolved.
-        required_within: the default time after which such work is late if it is unfinished.
+        required: whether a job or occurrence that fails or is skipped stays outstanding until it succeeds or is
+            resolved. If nothing sets it, that applies to jobs, and to schedules that are due at most once a day.
+        required_within: the default time after which such work is late if it is unfinished. It implies `required`.
         idempotent: whether a repeat is harmless. If True, an attempt that was cut off or lost is retried once it has
             stopped. By default, only the task's own failures are retried. If False, only an attempt that asks for it
             is retried, and no job or schedule can override that.

@@ -13,6 +13,8 @@ from inspect import getattr_static
 from typing import Any, Final, TypeAlias, cast
 
 MAX_RETRY_IN_MS: Final = 7 * 86_400_000
+NOT_REQUIRED: Final = "not_required"
+"""The name of `required=False` among the defaults that a worker advertises."""
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 
@@ -57,16 +59,17 @@ class TaskPolicy:
     retry: Mapping[str, object] = field(default_factory=dict)
     retry_on: Exceptions | None = None
     timeout: str | None = None
-    required: bool = False
+    required: bool | None = None
     idempotent: bool | None = None
     required_within: str | None = None
 
     @property
     def defaults(self) -> tuple[str, ...]:
         """The names of the defaults that it has for jobs and schedules."""
-        return tuple(
+        names = tuple(
             name for name in ("retry", "timeout", "required", "required_within", "idempotent") if getattr(self, name)
         )
+        return (*names, NOT_REQUIRED) if self.required is False else names
 
 
 _NO_POLICY: Final = TaskPolicy()
@@ -79,19 +82,21 @@ def build_policy(
     retry_on: object,
     timeout: object,
     *,
-    required: object = False,
+    required: object = None,
     required_within: object = None,
     idempotent: object = None,
 ) -> TaskPolicy:
     """Check the types of `@task`'s arguments, or raise TypeError or ValueError. Ranges are checked on submission."""
     if not isinstance(retry, Mapping | None):
         raise TypeError(f'task {task}: retry must be a dictionary, such as {{"attempts": 5}}, not {retry!r}')
-    if not isinstance(required, bool):
-        raise TypeError(f"task {task}: required must be True or False, not {required!r}")
+    if not isinstance(required, bool | None):
+        raise TypeError(f"task {task}: required must be True, False or None, not {required!r}")
     if not isinstance(idempotent, bool | None):
         raise TypeError(f"task {task}: idempotent must be True, False or None, not {idempotent!r}")
-    if required_within is not None and not required:
-        raise ValueError(f"task {task}: required_within applies only to required work; add required=True")
+    if required_within is not None:
+        if required is False:
+            raise ValueError(f"task {task}: required_within applies only to required work; remove it or required=False")
+        required = True
     table = dict(retry or {})
     for key, value in table.items():
         if key not in _RETRY_KEYS:
@@ -130,9 +135,9 @@ def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated 
         merged["call"] = {key: each for key, each in call.items() if key != "timeout_ms"} | {"timeout": policy.timeout}
     if policy.retry and isinstance(own := definition.get("retry") or {}, Mapping):
         merged["retry"] = {**{key: each for key, each in policy.retry.items() if f"{key}_ms" not in own}, **own}
-    if policy.required and definition.get("required") is None:
-        merged["required"] = True
     has_limit = any(definition.get(key) is not None for key in ("required_within", "required_within_s"))
+    if policy.required is not None and definition.get("required") is None:
+        merged["required"] = policy.required or has_limit  # a limit of its own implies `required`
     if policy.required_within is not None and merged.get("required") and not has_limit:
         merged["required_within"] = policy.required_within
     if policy.idempotent is False and definition.get("idempotent") is True:

@@ -2454,7 +2454,7 @@ components:
           default: []
         defaults:
           description: the settings that it declares, such as `retry` or `required_within`, so that the owner can
-            warn of calls without them. `idempotent` is listed only if it is true.
+            warn of calls without them. `idempotent` is listed only if it is true, and a false `required` as `not_required`.
           type: array
           items:
             type: string

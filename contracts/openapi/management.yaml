@@ -7441,7 +7441,8 @@ components:
           - type: 'null'
           default: null
         required:
-          description: if the job ends without success, it stays outstanding until it succeeds or is resolved.
+          description: if the job ends without success, it stays outstanding until it succeeds or is resolved. True
+            by default.
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
@@ -7643,6 +7644,9 @@ components:
         required_within_s:
           description: present if the submission set it.
           type: integer
+        required_by_default:
+          description: present if it is required without declaring that.
+          type: boolean
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -7734,6 +7738,7 @@ components:
       - pool
       - state
       - worker
+      - is_by_default
       properties:
         namespace:
           type: string
@@ -7790,6 +7795,9 @@ components:
           type:
           - string
           - 'null'
+        is_by_default:
+          description: they are one-off jobs that are required only by default.
+          type: boolean
     Launch:
       title: Launch
       description: Whether an occurrence was launched.
@@ -8409,6 +8417,7 @@ components:
       - upstream_problem
       - worker
       - is_under_review
+      - is_by_default
       properties:
         namespace:
           type: string
@@ -8427,7 +8436,7 @@ components:
         count:
           type: integer
         latest:
-          description: the one that joined the group last.
+          description: the one that joined the group last, preferring the jobs that declare `required`.
           $ref: '#/components/schemas/OutstandingForm'
         revision:
           description: at which it did.
@@ -8454,6 +8463,9 @@ components:
           - 'null'
         is_under_review:
           description: a person attested `latest` a short while ago, so it does not page yet.
+          type: boolean
+        is_by_default:
+          description: they are one-off jobs that are required only by default.
           type: boolean
     OwnerView:
       description: One voter's view of who owns the checkpoint.
@@ -10337,6 +10349,7 @@ components:
             $ref: '#/components/schemas/Param'
         required:
           description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+            By default true for manual and `at` schedules, those due at most once a day, and their dependants.
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
@@ -10586,6 +10599,7 @@ components:
             $ref: '#/components/schemas/Param'
         required:
           description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+            By default true for manual and `at` schedules, those due at most once a day, and their dependants.
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
@@ -10714,6 +10728,9 @@ components:
         set:
           description: the name of its set, if it has one.
           type: string
+        required_by_default:
+          description: present if it is required without declaring that.
+          type: boolean
     ScheduleName:
       description: Identifies a schedule or endpoint. Body of POST /v1/delete.
       type: object
@@ -12129,6 +12146,7 @@ components:
       - run_id
       - claimed_at
       - worker
+      - is_by_default
       properties:
         namespace:
           type: string
@@ -12146,6 +12164,9 @@ components:
         worker:
           description: its worker; empty if a restore lost that.
           type: string
+        is_by_default:
+          description: they are one-off jobs that are required only by default.
+          type: boolean
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
@@ -12248,6 +12269,7 @@ components:
       - is_under_review
       - is_outstanding
       - needs_single_rerun
+      - is_by_default
       - restored
       - job_id
       - stop_cause
@@ -12313,6 +12335,9 @@ components:
           type: boolean
         needs_single_rerun:
           description: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
+          type: boolean
+        is_by_default:
+          description: the latest is required only by default.
           type: boolean
         restored:
           description: how many of `count` a restore left without a result. They may never have started.

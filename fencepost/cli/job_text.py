@@ -91,6 +91,8 @@ def job_fields(job: JobForm) -> list[output.Part]:
     """Format a job's fields that apply to it, and the command that shows its run."""
     values = asdict(job) | {"call": None, "resolution": None}
     values |= {"required": bool(job.required), "outstanding": bool(job.outstanding)}
+    if values.pop("required_by_default"):
+        values["required"] = "yes, by default"
     values["required_within_s"] = job.required_within_s or None
     values["idempotent"] = None if job.idempotent is UNSET else describe_idempotent(idempotent=job.idempotent)
     if job.resolution:

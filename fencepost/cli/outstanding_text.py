@@ -27,6 +27,14 @@ def status_section(view: StatusForm, unfinished: UnfinishedForm | None) -> Itera
         yield f"Besides these, {unfinished.summary}."
 
 
+def queue_commands(view: StatusForm) -> Iterator[Part]:
+    """Yield the command that closes all failures of a task, for the first tasks that have one."""
+    queues = [each for each in view.outstanding_groups if each.resolve_all_command]
+    for queue in queues[:MAX_IN_STATUS]:
+        yield f"If none of the {queue.count:,} outstanding jobs of {queue.namespace}/{queue.name} is needed:"
+        yield ShellCommand(f"  {queue.resolve_all_command}")
+
+
 def listing(rows: Sequence[RunOrRange]) -> Page:
     """Format a page of `runs --outstanding`."""
     return list(items([row.outstanding for row in rows if row.outstanding])) or ["No matching work is outstanding."]

@@ -38,6 +38,7 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_
             terminal=["For plain commands, see `fencepost runs --outstanding`."] if view.outstanding else [],
             pipe=list(outstanding_text.status_section(view, unfinished)),
         ),
+        *outstanding_text.queue_commands(view),
         "",
         _voters_table(view),
         "",

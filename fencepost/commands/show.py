@@ -76,11 +76,23 @@ def _show_definition(arguments: Namespace, shell: Shell, name: str, latest: Show
     except Forbidden as error:
         hint = "`fencepost schedules`, `next`, `why` and `runs` show a schedule without its target"
         raise Failure(f"{error}; {hint}") from error
+    is_undeclared = any("required" not in each for each in result.json.get("schedules", ()))
+    comment = _comment_on_default(shell, name) if is_undeclared and not arguments.json else ""
     use_utf8_stdout()
     try:  # decode strictly: a file that dropped unknown keys would reset them when applied
-        shell.show(arguments, result, lambda _: file_text(result.json))
+        shell.show(arguments, result, lambda _: comment + file_text(result.json))
     except TypeError as error:
         raise UnexpectedResponse(error) from error
     if latest is not None and not arguments.json:
         shell.warn(f"latest run: {latest.state}; see `fencepost show {latest.run_id}`")
     return Exit.DONE
+
+
+def _comment_on_default(shell: Shell, name: str) -> str:
+    """Describe the default of `required` in a comment. As a key, it would no longer follow an edit of the trigger."""
+    try:
+        schedules = shell.client.read(api.schedules(schedule=name)).value
+    except Failure as error:
+        shell.warn(f"cannot read whether it is required: {error}")
+        return ""
+    return "".join(f"# required: {'yes' if each.required_by_default else 'no'}, by default\n" for each in schedules)

@@ -15,14 +15,14 @@ from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
-from fencepost.schedules.validation import Report, validate
+from fencepost.schedules.validation import NextOccurrence, Report, validate
 from fencepost.worker.task import registered
 
 
 def register(commands: Commands) -> None:
     description = (
         "Check schedule files and Python declarations without a cluster. Prints the next occurrence of each schedule, "
-        "and how often it runs. Exits with 0 if they are valid and 2 otherwise."
+        "how often it runs, and whether it is required. Exits with 0 if they are valid and 2 otherwise."
     )
     validate = add_command(commands, "validate", description)
     files = "schedule file, or - for standard input; several files are checked as one set"
@@ -102,8 +102,16 @@ def format_report(report: Report, *, json: bool) -> str:
             row.local,
             row.frequency or None,
             *([row.shifted_local or None] if has_shift else []),
+            _describe_required(row),
         )
         for row in report.schedules
     ]
-    headings = ("SCHEDULE", "NEXT", "LOCAL", "FREQUENCY", *(["SHIFTED TO"] if has_shift else []))
+    headings = ("SCHEDULE", "NEXT", "LOCAL", "FREQUENCY", *(["SHIFTED TO"] if has_shift else []), "REQUIRED")
     return plain([Table(headings, rows, empty="valid; no schedules")])
+
+
+def _describe_required(row: NextOccurrence) -> str:
+    if row.required is None:
+        return "depends on its upstream"
+    answer = "yes" if row.required else "no"
+    return answer if row.required_is_declared else f"{answer}, by default"

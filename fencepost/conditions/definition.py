@@ -93,6 +93,7 @@ class Finding(Struct, frozen=True, gc=False):
         at: when it last happened; None for a lasting state.
         summary: replaces `cause` on a terminal, if it has a line of its own.
         awaits_decision: `fencepost recover` asks about it.
+        pages_daily: it pages at most once a day, however it grows, and also if it ends and returns.
         is_restored: `restored_runs` counts all of its runs too.
     """
 
@@ -121,6 +122,7 @@ class Finding(Struct, frozen=True, gc=False):
     summary: str = ""
     awaits_decision: bool = False
     shorter_details: Callable[[], Iterable[str]] = tuple
+    pages_daily: bool = False
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

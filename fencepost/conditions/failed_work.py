@@ -66,15 +66,16 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
         # Backticks would present the job's text as a suggested command.
         error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
         causes = [ConditionKey("endpoint", each.namespace, each.task.partition(":")[2])]
+        # Jobs that are required only by default page once a day, which is too late for a task that has begun to fail.
+        if not any(group.is_by_default for group in jobs):
+            causes = _outstanding_key(jobs) + causes
         yield Finding(
             f"{_describe_jobs(jobs)}{error}.{_withdrawal_suffix(jobs[0])}",
             each.task,
             each.namespace,
             next_step=Message("See ", show_run(each.run_id), ". ", _recovery_step(jobs, status)),
             count=each.failed,
-            explained_by=_outstanding_key(jobs)
-            + causes
-            + _failing_worker(jobs[0].worker, each.namespace, each.task, status),
+            explained_by=causes + _failing_worker(jobs[0].worker, each.namespace, each.task, status),
             detail=_describe_latest(jobs[0]),
             run_id=each.run_id,
             exception=_exception(jobs[0]) if jobs[0].run_id == each.run_id else None,
@@ -394,8 +395,8 @@ def _describe_schedule(each: TroubledForm) -> str:
     "pause_overdue",
     "warning",
     subject="schedule",
-    cause="A schedule has been paused for over a day, without an end. It has `expect`, or it is `required`, or a"
-    " required schedule runs after it.",
+    cause="A schedule has been paused for over a day, without an end. It has `expect`, or it or a schedule that runs"
+    " after it declares `required`.",
     next_step=Message("Resume ", _ENABLE, ", or set an end with `fencepost disable NS/NAME --until TIME`."),
     notify_after_s=SOON_S,
 )

@@ -26,7 +26,7 @@ def keys_of(namespace: str, name: str) -> list[ConditionKey]:
     NAME,
     "critical",
     subject="schedule, or a one-off job's task or `endpoint:NAME`",
-    cause="`required` work is still unfinished after its `required_within`, whatever holds it up. Nothing is stopped.",
+    cause="Required work is still unfinished after its `required_within`, whatever holds it up. Nothing is stopped.",
     next_step="`fencepost status` shows what it waits for or, once it has failed, how to run or resolve it.",
     notify_after_s=SOON_S,
     is_failed_work=True,
@@ -50,6 +50,7 @@ def _late(status: StatusForm) -> Iterator[Finding]:
             at=group.latest,
             # The count would miss an occurrence that replaces a finished one.
             size=round(datetime.fromisoformat(group.latest).timestamp() * 1000),
+            pages_daily=group.is_by_default,
         )
     if "late" in status.truncated:
         yield Finding("More schedules or tasks than these have late work.", "*")
@@ -94,6 +95,7 @@ def unknown_work(status: StatusForm) -> Iterator[Finding]:
             began=group.claimed_at,
             awaits_decision=True,
             size=group.count,
+            pages_daily=group.is_by_default,
             is_restored=are_restored,
         )
 
@@ -102,7 +104,7 @@ def unknown_work(status: StatusForm) -> Iterator[Finding]:
     "required_unpaged",
     "info",
     subject="namespace",
-    cause="A namespace has `required` work, and no enabled notification rule receives its conditions.",
+    cause="A namespace has work that declares `required`, and no enabled notification rule receives its conditions.",
     next_step='Add a rule with `on = ["condition"]`, unless Prometheus pages for it; see'
     f" {cite('docs/jobs/notifications.md')}.",
     notify_after_s=None,

@@ -39,7 +39,7 @@ def key_of(namespace: str, name: str) -> ConditionKey:
     NAME,
     "critical",
     subject="schedule, or a one-off job's task or `endpoint:NAME`",
-    cause="An occurrence of `required` work ended without success or was skipped, and has neither succeeded nor been"
+    cause="An occurrence of required work ended without success or was skipped, and has neither succeeded nor been"
     " resolved since. An occurrence that a new time added to its period counts too, unless it is idempotent.",
     next_step=Message(_LIST, "."),
     notify_after_s=SOON_S,
@@ -68,6 +68,7 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
             may_heal=is_running or group.is_under_review,
             # The count would miss an occurrence that replaces a resolved one, and a time one in the same millisecond.
             size=group.revision,
+            pages_daily=group.is_by_default,
         )
     if "outstanding_groups" in status.truncated:
         yield Finding("More schedules or tasks than these have outstanding work.", "*")
@@ -111,7 +112,7 @@ def _describe_latest(group: OutstandingGroupForm) -> str:
     reason = f" ({latest.reason.replace('_', ' ')})" if latest.reason else ""
     due = latest.at if latest.until is None else f"{latest.at} to {latest.until}"
     has_command = bool(latest.offered_command or latest.resolve_command)
-    is_partial = has_command and latest.count < group.count
+    is_partial = has_command and latest.count < group.count and not group.resolve_all_command
     condition = "If it is not needed" if latest.is_surplus else "If it was done"
     parts = (
         f"The latest of {group.namespace}/{group.name}, due {due}, is {latest.state}{reason}.",
@@ -119,5 +120,6 @@ def _describe_latest(group: OutstandingGroupForm) -> str:
         latest.full_note,
         latest.offered_command and f"To run it: `{latest.offered_command}`.",
         latest.resolve_command and f"{condition}: `{latest.resolve_command}`.",
+        group.resolve_all_command and f"If none of them is needed: `{group.resolve_all_command}`.",
     )
     return " ".join(filter(None, parts))

@@ -77,6 +77,8 @@ def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
     """Yield the settings that do not describe the target."""
     if schedule.required:
         yield "Required", "yes: every occurrence must succeed or be resolved", False
+    if schedule.required_by_default:
+        yield "Required", "yes, by default: every occurrence must succeed or be resolved", False
     if schedule.required_within_s:
         yield "Late after", duration(schedule.required_within_s), False
     if schedule.idempotent is not UNSET:

@@ -98,7 +98,9 @@ class Problem(Incident):
         if self.name == "unresolved" and first.run_id and is_single:  # each host has its own row
             return Button(f"unknown?run={first.run_id}", "What to do")
         if self.name in _BUTTONS and not self._is_about_one_run:
-            return _BUTTONS[self.name]
+            # Whether interrupted work was done comes before running or resolving it.
+            is_interrupted = any(each.name == "jobs_interrupted" for each in self.symptoms)
+            return _BUTTONS["jobs_interrupted" if self.name == "outstanding" and is_interrupted else self.name]
         if first.run_id and is_single:
             return Button(f"runs/{first.run_id}", "Show the run")
         return Button(links[0].path, "Details") if links else Button("cluster", "Cluster")

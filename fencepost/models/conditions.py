@@ -92,6 +92,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         never_launched: the ledger of its lost worker shows that the latest never launched.
         is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
         is_outstanding: the latest is outstanding.
+        is_by_default: the latest is required only by default.
         needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
         restored: how many of `count` a restore left without a result. They may never have started.
         job_id: of the latest, which the remaining fields describe too.
@@ -119,6 +120,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     is_under_review: bool = False
     is_outstanding: bool = False
     needs_single_rerun: bool = False
+    is_by_default: bool = False
     restored: int = 0
     job_id: str | None = None
     stop_cause: str | None = None

@@ -120,7 +120,8 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         shadow: record occurrences without launching them.
         manual: replaces the trigger; the schedule runs only when it is triggered manually.
         params: the parameters that a manual trigger may set, by name.
-        required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+        required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved. By
+            default true for manual and `at` schedules, those due at most once a day, and their dependants.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
             If absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
         required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,

@@ -72,7 +72,8 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
         on_unknown: as in a schedule; null for `hold`, or for `prove` if it is idempotent. Not valid for webhooks.
         retention_s: how long the finished job is kept and its `id` finds it. After that, the `id` of a job that launched
             is refused for 400 days, unless this is under 7 days or the job is idempotent.
-        required: if the job ends without success, it stays outstanding until it succeeds or is resolved.
+        required: if the job ends without success, it stays outstanding until it succeeds or is resolved. True by
+            default.
         idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
             If absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
         required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
@@ -131,6 +132,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         outstanding: present while the job is outstanding.
         idempotent: present if the submission declared it. False once its task's own declaration has overruled that.
         required_within_s: present if the submission set it.
+        required_by_default: present if it is required without declaring that.
     """
 
     namespace: str
@@ -158,6 +160,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     outstanding: OutstandingForm | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
     required_within_s: int | UnsetType = UNSET
+    required_by_default: bool | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

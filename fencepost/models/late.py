@@ -19,6 +19,7 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
         pool: of that run.
         state: of that run, if the others that were examined have the same state and schedule; otherwise null.
         worker: of that run's last attempt.
+        is_by_default: they are one-off jobs that are required only by default.
     """
 
     namespace: str
@@ -35,6 +36,7 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
     pool: str | None = None
     state: str | None = None
     worker: str | None = None
+    is_by_default: bool = False
 
 
 class UnknownGroupForm(Struct, frozen=True, kw_only=True):
@@ -45,6 +47,7 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
         run_id: the run that was claimed last.
         claimed_at: when that was.
         worker: its worker; empty if a restore lost that.
+        is_by_default: they are one-off jobs that are required only by default.
     """
 
     namespace: str
@@ -53,3 +56,4 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
     run_id: str
     claimed_at: str
     worker: str
+    is_by_default: bool = False

@@ -1,5 +1,6 @@
 """Outstanding work: occurrences of required work that have neither succeeded nor been resolved."""
 
+import shlex
 from typing import Final, Literal, Self, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
@@ -9,6 +10,8 @@ from fencepost.models.common import ActionForm
 from fencepost.models.params import ParamValue, param_assignments
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
+from fencepost.models.resolutions import RESOLVABLE
+from fencepost.models.resolve_commands import format_resolve
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
@@ -111,13 +114,14 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
         schedule_id: null for one-off jobs.
         stage: `ended` if they wait for a person's decision, `upstream` for the schedule that they run after, `unknown`
             for an attestation, and `rerunning` for their own rerun or backfill.
-        latest: the one that joined the group last.
+        latest: the one that joined the group last, preferring the jobs that declare `required`.
         revision: at which it did.
         upstream: for `upstream`, the schedule whose own problem keeps `latest` from running.
         upstream_task: that schedule's task.
         upstream_problem: `outstanding`, `unhealthy`, or `running` if it is at work on that occurrence again.
         worker: for `unknown`, the worker of `latest`, unless that was released.
         is_under_review: a person attested `latest` a short while ago, so it does not page yet.
+        is_by_default: they are one-off jobs that are required only by default.
     """
 
     namespace: str
@@ -132,6 +136,16 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
     upstream_problem: str | None = None
     worker: str | None = None
     is_under_review: bool = False
+    is_by_default: bool = False
+
+    @property
+    def resolve_all_command(self) -> str | None:
+        """The command that closes a queue's failures at once; None unless several are required only by default."""
+        if not self.is_by_default or self.stage != "ended" or self.count == 1:
+            return None
+        work = f"--namespace {self.namespace} --task {shlex.quote(self.name)} --one-off --outstanding"
+        states = " ".join(f"--state {each}" for each in RESOLVABLE)
+        return format_resolve(f"{work} {states}", "not_needed")
 
 
 class UnfinishedForm(Struct, frozen=True, kw_only=True):

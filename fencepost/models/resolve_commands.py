@@ -9,7 +9,7 @@ def format_resolve(work: str, outcome: Outcome | Literal["undo"] = "done", becau
     """Return the command that resolves some work, or removes its resolution.
 
     Args:
-        work: a run ID, or `NAMESPACE/NAME --from TIME --to TIME`.
+        work: a run ID, filters, or `NAMESPACE/NAME --from TIME --to TIME`.
         because: one word. By default it is a placeholder, which the reader must replace.
     """
     return f"fencepost resolve {work} --{outcome.replace('_', '-')} --because {because}"

@@ -219,6 +219,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         recent: states of its latest occurrences, oldest first, excluding intentional skips.
         source: where it was last applied from, if that was recorded.
         set: the name of its set, if it has one.
+        required_by_default: present if it is required without declaring that.
     """
 
     # These settings are redeclared without their defaults, so that they are always sent.
@@ -260,6 +261,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     planned_runs: int | UnsetType = UNSET
     source: Source | UnsetType = UNSET
     set: str | UnsetType = UNSET
+    required_by_default: bool | UnsetType = UNSET
 
 
 class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

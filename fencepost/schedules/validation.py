@@ -1,6 +1,6 @@
 """The checks of `fencepost validate` that follow loading: dependencies, references and next occurrences."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from graphlib import CycleError, TopologicalSorter
 
@@ -17,11 +17,12 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.due_times import without_skips
 from fencepost.runner.planning.moves import Placed, place
-from fencepost.runner.schedule_spec import After, Manual, Moves, ScheduleSpec
+from fencepost.runner.schedule_spec import After, FullName, Manual, Moves, ScheduleSpec
 from fencepost.schedules.frequency import describe_frequency
 from fencepost.schedules.once_checks import check_once
 from fencepost.worker.protocol.kinds import endpoint_of
@@ -34,6 +35,8 @@ class NextOccurrence(ShiftFields, frozen=True):
         at: in UTC; None if the schedule has no future occurrence, or runs `after` another.
         local: the same time in the schedule's time zone.
         frequency: how often it runs from then on, such as "5 times a week".
+        required: whether it is; None if that depends on an upstream schedule that these files do not define.
+        required_is_declared: False if the default applies.
     """
 
     schedule: str
@@ -42,6 +45,8 @@ class NextOccurrence(ShiftFields, frozen=True):
     after: str | None = None
     manual: bool | UnsetType = UNSET
     frequency: str | UnsetType = UNSET
+    required: bool | None = None
+    required_is_declared: bool = False
 
 
 class Report(Struct, frozen=True):
@@ -62,7 +67,8 @@ def validate(body: ApplyBody, now_ms: int) -> tuple[Report, list[str]]:
         specs = [spec_of(each, calendars, "") for each in body.schedules]
     except InvalidDefinition as error:
         raise InputError(str(error)) from error
-    rows = [_next_occurrence(spec, now_ms) for spec in specs]
+    by_name = {spec.full_name: spec for spec in specs}
+    rows = [_with_required(_next_occurrence(spec, now_ms), spec, by_name) for spec in specs]
     _check_cycles(rows)
     check_once(specs, now_ms)
     expired = [f"{row.schedule} has no future occurrence" for row in rows if not (row.at or row.after or row.manual)]
@@ -81,6 +87,12 @@ def _definition_notes(specs: Sequence[ScheduleSpec], now_ms: int) -> list[str]:
             next(steps)
     except StopIteration as end:
         return list(end.value)
+
+
+def _with_required(row: NextOccurrence, spec: ScheduleSpec, by_name: Mapping[FullName, ScheduleSpec]) -> NextOccurrence:
+    if spec.required is UNSET:
+        return replace(row, required=is_required_by_default(spec, by_name.get))
+    return replace(row, required=spec.required, required_is_declared=True)
 
 
 def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:

@@ -11,6 +11,8 @@ MAX_DEFINITION_BYTES: Final = 64 << 20
 """Their total size, including tombstones."""
 MAX_WAITING: Final = 1_000
 """Queued, concurrent or catch-up runs per schedule."""
+MAX_CHAIN: Final = 16
+"""Maximum length of a dependency chain."""
 MAX_WINDOW_S: Final = 30 * 86_400
 MAX_JITTER_MS: Final = 86_400_000
 MAX_BACKOFF_MS: Final = 7 * 86_400_000

@@ -55,6 +55,7 @@ class HealthWatch:
     _problems: dict[str, Problem] = field(default_factory=dict)
     _events: dict[tuple[str, str], _EventTimer] = field(default_factory=dict)
     _paged_s: dict[str, dict[str, float]] = field(default_factory=dict)
+    _daily_pages_ms: dict[str, dict[ConditionKey, int]] = field(default_factory=dict)
     _undecided: Collection[str] = ()
     _checks: int = 0
     _watched_s: float = 0.0
@@ -129,12 +130,14 @@ class HealthWatch:
             console_url=self.console_url,
         )
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
+        self._daily_pages_ms = {rule: self._daily_pages_ms.get(rule, {}) for rule in self._paged_s}
         for rule, paged_s in self._paged_s.items():
             # An alert that opened after the backup may still hold its key, and a restored cluster has no record of it.
             needs_new_keys = status.generation > 1 and rule in recorded.pagerduty
             suffix = f"#g{status.generation}" if needs_new_keys else ""
             open_alerts = recorded.conditions.get(rule, {})
-            alerts = RuleAlerts(check, rule, recorded.subscribers.get(rule), open_alerts, paged_s, suffix)
+            namespace, daily_pages_ms = recorded.subscribers.get(rule), self._daily_pages_ms[rule]
+            alerts = RuleAlerts(check, rule, namespace, open_alerts, paged_s, suffix, daily_pages_ms)
             changed = 0
             for change in alerts.changes():
                 yield change

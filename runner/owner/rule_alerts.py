@@ -111,6 +111,8 @@ class RuleAlerts:
         namespace: the one that the rule watches; None for all.
         paged_s: by condition, `watched_s` of the rule's last page. It is updated.
         suffix: follows the subject in the key of each new alert.
+        daily_pages_ms: the time of the last page about each condition that pages daily, even if its alert has ended
+            since. It is updated.
         next_page_s: set by `changes` to the time until the next problem needs a page, if nothing changes.
     """
 
@@ -120,8 +122,10 @@ class RuleAlerts:
     alerts: Mapping[ConditionKey, OpenAlert]
     paged_s: dict[str, float]
     suffix: str
+    daily_pages_ms: dict[ConditionKey, int]
     next_page_s: float = inf
     _announced: dict[str, tuple[AlertMember, ...]] = field(default_factory=dict)
+    _announced_daily: set[ConditionKey] = field(default_factory=set)
 
     def changes(self) -> Iterator[Change]:
         """Yield new pages first, so that a limit on changes delays only the others."""
@@ -130,7 +134,9 @@ class RuleAlerts:
             for member in alert.members or adopted[key]:
                 if member.ending is None:
                     self._announced[member.problem] = (*self._announced.get(member.problem, ()), member)
+                    self._note_daily_page(member, alert)
                 yield []
+        yield from self._forget_old_pages()
         new = yield from self._nearly_due()
         for condition, waits_s in new.items():
             yield from self._announce(condition, waits_s)
@@ -139,6 +145,19 @@ class RuleAlerts:
                 yield from self._adopt(key, adopted[key])
             elif self.check.is_decided(key.name):
                 yield from self._follow(key, alert)
+
+    def _note_daily_page(self, member: AlertMember, alert: OpenAlert) -> None:
+        problem = self.check.problems.get(member.problem)
+        if problem is not None and problem.pages_daily:
+            self._announced_daily.add(problem.key)
+            self.daily_pages_ms[problem.key] = max(alert.sent_ms, self.daily_pages_ms.get(problem.key, 0))
+
+    def _forget_old_pages(self) -> Iterator[Change]:
+        for key, sent_ms in list(self.daily_pages_ms.items()):
+            # After a clock rewind, a page can be dated far in the future.
+            if abs(self.check.now_ms - sent_ms) >= REMIND_AFTER_MS:
+                del self.daily_pages_ms[key]
+            yield []
 
     def _nearly_due(self) -> _Steps[dict[str, dict[str, float]]]:
         """Return the time until the page of each problem that needs one now or soon, by condition and then by problem."""
@@ -171,6 +190,8 @@ class RuleAlerts:
         first = problem.conditions[0]
         if first.finding.was_late and any(map(problem.continues, self._announced.get(late_problem_id(first), ()))):
             return None
+        if problem.pages_daily and self.rule != LOG:
+            return self._daily_backoff_s(problem.key)
         if not (earlier := self._announced.get(name)):
             return 0.0
         if self.rule == LOG:
@@ -181,6 +202,14 @@ class RuleAlerts:
             return None
         backoff_s = min(int(PAGE_EVERY_S) << len(earlier) - 1, MAX_BACKOFF_S)
         return backoff_s - (self.check.now_ms - seen_ms) / 1000
+
+    def _daily_backoff_s(self, key: ConditionKey) -> float | None:
+        """Like `_backoff_s`, for a problem that pages daily. The reminder of an open alert is its daily page."""
+        if key in self._announced_daily:
+            return None
+        if key not in self.daily_pages_ms:
+            return 0.0
+        return (self.daily_pages_ms[key] + REMIND_AFTER_MS - self.check.now_ms) / 1000
 
     def _announce(self, condition: str, waits_s: Mapping[str, float]) -> Iterator[Change]:
         """Open alerts for the due problems of a condition, after waiting briefly for those that are nearly due."""

@@ -18,6 +18,7 @@ from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
 from fencepost.worker.protocol.targets import extensions_of
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.task_policy import NOT_REQUIRED
 
 _MAX_LISTED: Final = 5
 
@@ -98,11 +99,15 @@ class Fleet:
         retry, pool, namespace = body.retry, body.pool, body.namespace
         unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
         unset += [name for name in ("required", "idempotent") if getattr(body, name) is UNSET]
+        if body.required_within_s is not UNSET and "required" in unset:
+            unset.remove("required")  # the limit implies it
         if body.required is True and body.required_within_s is UNSET:
             unset.append("required_within")
         if not unset:
             return None
         declared = self._task_defaults(call.task, pool, namespace) - (set() if retry == RetryBody() else {"retry"})
+        if NOT_REQUIRED in declared:
+            declared.add("required")
         missed = " and ".join(name for name in unset if name in declared)
         if not missed:
             return None

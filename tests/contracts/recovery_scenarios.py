@@ -197,7 +197,7 @@ async def required_work() -> Rig:
     async with serving(site.owner) as at:
         for path in ("schedules", "status", "runs?outstanding=true"):
             await at.ask(200, f"GET /v1/{path}")
-        for body in (job, job | {"required": True, "idempotent": False}):
+        for body in (job | {"id": "k"}, job | {"required": False}, job | {"required": True, "idempotent": False}):
             await at.ask(200, "POST /v1/jobs", body, key=site.key())
         await at.ask(200, "POST /v1/trigger", {name: HOURLY[name] for name in ("namespace", "name")}, key=site.key())
     return at

@@ -45,6 +45,7 @@ endpoint = "shop/chat"
 namespace = "shop"
 name = "payout"
 manual = true
+required = false
 command.argv = ["sh", "-c", "exit 3"]
 
 [[schedule]]
@@ -92,8 +93,10 @@ def test_pages_and_their_commands(shop, tmp_path):
                 args={"n": n},
                 deadline="1m" if n < 6 else "1h",
                 retry={"attempts": 1},
+                idempotent=True,
+                required=False,
             )
-        client.submit("export", namespace="shop", id="e")
+        client.submit("export", namespace="shop", id="e", required=False)
     cluster.cli("trigger", "shop/payout")
     assert "https://console.test/runs/" in page_with("shop/payout failed (exit code 3)")
     cluster.cli("disable", "shop/payout")

@@ -82,7 +82,7 @@ def test_logs_says_that_the_oldest_output_was_evicted(cluster):
 @pytest.mark.timeout(240)
 def test_no_file_quotes_the_arguments_of_a_pruned_run(cluster):
     for task in ("loud", "echo"):
-        finish(cluster, task, "card-5111", retention=10)
+        finish(cluster, task, "card-5111", retention=10, required=False)
     assert {"out", "err", "ledger.db-wal"} <= set(files_with(cluster, "card-5111"))
     wait_for("the runs to be pruned", lambda: not files_with(cluster, "card-5111"), within_s=180)
 

@@ -92,7 +92,7 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
 
     Attributes:
         defaults: the settings that it declares, such as `retry` or `required_within`, so that the owner can warn of
-            calls without them. `idempotent` is listed only if it is true.
+            calls without them. `idempotent` is listed only if it is true, and a false `required` as `not_required`.
     """
 
     name: Name

@@ -138,7 +138,8 @@ class Client(BaseClient[ConnectionPool]):
             pool: the worker pool; by default `default`.
             retention: how long the finished job is kept and its `id` finds it; by default 7 days. After that, the `id`
                 of a job that launched raises `Conflict` for 400 days, unless this is shorter or the job is idempotent.
-            required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's.
+            required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's,
+                and is true if neither sets it.
             required_within: a required job that is unfinished this long after its due time is late; by default 24 hours.
             idempotent: whether a repeat is harmless; by default as the task declares.
             key: the idempotency key of an earlier call to repeat.

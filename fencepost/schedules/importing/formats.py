@@ -20,7 +20,7 @@ FORMATS: Final[tuple[Format, ...]] = get_args(Format)
 _SCHEDULERS: Final = {"crontab": "cron", "anacrontab": "anacron", "kubernetes": "Kubernetes"}
 _ADVICE: Final = """\
 # A hung job can block its schedule; set {target}.timeout = "1h" to limit it.
-# If every occurrence matters, set required = true to have a [[notify]] rule report one that fails or hangs.
+# If a schedule is due more than once a day, set required = true to be alerted of each lost occurrence.
 # After importing again, use apply --prune to delete schedules that were removed or renamed."""
 
 _UNIT: Final = re.compile(r"^[ \t]*+\[(Unit|Timer|Service)\][ \t]*+$", re.MULTILINE)

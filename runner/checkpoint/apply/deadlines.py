@@ -16,7 +16,7 @@ from fencepost.worker.protocol import TaskTarget
 
 
 def track_job(commit: Commit, spec: ScheduleSpec, from_ms: int, repeated: Run | None = None) -> None:
-    """Store when an unfinished job is late, if it is required. The cache removes that when its run finishes.
+    """Store when an unfinished job is late, if it declares `required`. The cache removes that when its run finishes.
 
     Args:
         repeated: its run, if that is being run again.
@@ -49,7 +49,7 @@ def note_turn(commit: Commit, schedule_id: str) -> None:
     schedule = commit.cache.schedule(schedule_id)
     if schedule is None or not commit.has(Feature.LATE_WORK):
         return
-    if schedule.spec.required or has_required_dependant(commit, schedule):
+    if schedule.spec.is_required or has_required_dependant(commit, schedule):
         commit.cache.db.execute("UPDATE schedules SET turn_ms = ? WHERE schedule_id = ?", (commit.now_ms, schedule_id))
 
 

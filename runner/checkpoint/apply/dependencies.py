@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents, ScheduleSpec
@@ -49,7 +50,7 @@ def _read_nearby_links(db: sqlite3.Connection, namespace: str, specs: Mapping[st
     links: dict[str, str] = {}
     upstreams = {spec.trigger.schedule for spec in specs.values() if isinstance(spec.trigger, After)}
     above = upstreams
-    for _ in range(queries.MAX_CHAIN + 1):
+    for _ in range(MAX_CHAIN + 1):
         rows = schedule_lists.by_name(db, ((namespace, name) for name in above)).values()
         found = {
             row.spec.name: row.spec.trigger.schedule
@@ -60,7 +61,7 @@ def _read_nearby_links(db: sqlite3.Connection, namespace: str, specs: Mapping[st
         above = set(found.values())
     links |= _read_dependants(db, namespace, upstreams)  # they count toward the upstream's limit
     below: Iterable[str] = specs
-    for _ in range(queries.MAX_CHAIN + 1):
+    for _ in range(MAX_CHAIN + 1):
         below = dependants = _read_dependants(db, namespace, below)
         links |= dependants
     ordered = schedule_lists.in_refusal_order({(namespace, name): upstream for name, upstream in links.items()})
@@ -104,9 +105,9 @@ def _first_graph_error(
             return TOO_MANY_DEPENDANTS, upstream
     for name in links:
         chain = [name]
-        while (upstream := links.get(chain[-1], "")) and len(chain) <= queries.MAX_CHAIN + 1:
+        while (upstream := links.get(chain[-1], "")) and len(chain) <= MAX_CHAIN + 1:
             chain.append(upstream)
-        if len(chain) > queries.MAX_CHAIN + 1:
+        if len(chain) > MAX_CHAIN + 1:
             return CYCLE, next((each for each in chain if each in new), name)
     return None
 

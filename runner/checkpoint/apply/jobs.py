@@ -142,6 +142,8 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
     }
     if spec.required:
         settings["required"] = True
+    if spec.required_by_default:
+        settings["required_by_default"] = True
     if spec.idempotent is not msgspec.UNSET:
         settings["idempotent"] = spec.idempotent
     if spec.required_within_s:
@@ -459,7 +461,7 @@ def _duplicate_result(commit: Commit, job: Job, spec: ScheduleSpec) -> OpResult:
 def ignored_settings(submitted: ScheduleSpec, stored: ScheduleSpec) -> dict[str, bool | None]:
     """Return a job's own value of each setting that a repeated submission relies on in vain. A repeat changes none."""
     ignored: dict[str, bool | None] = {}
-    if submitted.required and not stored.required:
+    if submitted.required and not stored.is_required:
         ignored["required"] = False
     if submitted.idempotent is not msgspec.UNSET and submitted.idempotent is not stored.idempotent:
         ignored["idempotent"] = None if stored.idempotent is msgspec.UNSET else stored.idempotent

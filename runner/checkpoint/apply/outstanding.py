@@ -27,7 +27,7 @@ def marked_new_run(commit: Commit, run: Run) -> Run:
     schedule = commit.cache.schedule_of(run)
     if run.scheduled_for_ms is not None and (replaced := _replaced_skip(commit, schedule, run.scheduled_for_ms)):
         return replace(run, outstanding_revision=replaced.outstanding_revision, retained_from_ms=KEPT)
-    if schedule.spec.required and decide(Outcome(run.state, run.reason)) is Effect.OUTSTANDING:
+    if schedule.spec.is_required and decide(Outcome(run.state, run.reason)) is Effect.OUTSTANDING:
         return _marked(commit, schedule, run)
     return run
 
@@ -36,7 +36,7 @@ def marked_run(commit: Commit, before: Run, after: Run, history: RunHistory, cau
     """Return a run that is about to be stored in a new status, with its marks brought up to date."""
     schedule = commit.cache.schedule_of(after)
     was_marked = after.outstanding_revision is not None
-    may_be_outstanding = schedule.spec.required or was_marked
+    may_be_outstanding = schedule.spec.is_required or was_marked
     if not may_be_outstanding and after.once is None:
         return after
     if after.cancelled != before.cancelled:
@@ -149,7 +149,7 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
     # A surplus occurrence may have been meant as the next period's work, which only a person can tell.
     is_in_doubt = skip.reason == EARLIER_DEFINITION and is_surplus(commit, schedule, skip.first_ms)
     is_omitted_period = bool(schedule.spec.once) and _is_dropped_by_edit(schedule, skip)
-    if (schedule.spec.required or is_in_doubt or is_omitted_period) and not is_excused(schedule, skip):
+    if (schedule.spec.is_required or is_in_doubt or is_omitted_period) and not is_excused(schedule, skip):
         revision = commit.revision
     if skip.reason in {NO_BUSINESS_DAY, SHIFT_REMOVED}:  # `shift` declares that no date is dropped
         revision = commit.revision
@@ -182,25 +182,25 @@ def _is_dropped_by_edit(schedule: Schedule, skip: SkipRange) -> bool:
 
 def heirs_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> list[Schedule]:
     """Return the dependants that must record a new skip too: all if it is kept, or else those that lead to required work."""
-    dependants = _following(commit, schedule)
+    dependants = following(commit, schedule)
     if not dependants or is_excused(schedule, skip):
         return []
     return [each for each in dependants if skip.retained_from_ms == KEPT or _leads_to_required(commit, each)]
 
 
-def _following(commit: Commit, schedule: Schedule) -> list[Schedule]:
+def following(commit: Commit, schedule: Schedule) -> list[Schedule]:
     """Return the direct dependants that a success would start."""
     dependants = commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name))
     return [each for each in dependants if each.enabled and not each.spec.shadow and not each.reached_max_runs]
 
 
 def _leads_to_required(commit: Commit, schedule: Schedule) -> bool:
-    return bool(schedule.spec.required) or has_required_dependant(commit, schedule)
+    return schedule.spec.is_required or has_required_dependant(commit, schedule)
 
 
 def has_required_dependant(commit: Commit, schedule: Schedule) -> bool:
     """Return whether a success of this schedule leads to required work, directly or through other dependants."""
-    return any(_leads_to_required(commit, each) for each in _following(commit, schedule))
+    return any(_leads_to_required(commit, each) for each in following(commit, schedule))
 
 
 def _replaced_skip(commit: Commit, schedule: Schedule, at_ms: int) -> SkipRange | None:

@@ -210,6 +210,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
+    write_schedules.put_required_defaults(commit, op.required_defaults or {})
     once_edits.follow_edits(commit, op, plan.edits, once_sources)
     store_omissions(commit, plan.edits, found.omitted)
     for edit in moved_edits:

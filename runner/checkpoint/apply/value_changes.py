@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import (
+    DERIVED_FIELDS,
     After,
     AnyOf,
     At,
@@ -72,7 +73,7 @@ def of_schedule(
     before: dict[str, object] = {}
     after: dict[str, object] = {}
     for name in compress(ScheduleSpec.__struct_fields__, differs):
-        if name != "schedule_id":
+        if name not in DERIVED_FIELDS:
             before |= _settings(old, name)
             after |= _settings(new, name)
     return compare(before, after, hides_logins=hides_logins)

@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states import occurrence, zone_history
-from fencepost.runner.checkpoint.tables import coverage, payloads, queries
+from fencepost.runner.checkpoint.tables import coverage, payloads, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -64,6 +64,7 @@ _RELABEL: Final = (
     f"UPDATE schedules SET ({', '.join(_LABELS)}, revision) = (column2, column3, column4, column5, column6){_FROM_ROWS}"
 )
 _RENAME: Final = f"UPDATE schedules SET (name, spec, revision) = (column2, column3, column4){_FROM_ROWS}"
+_PUT_SPEC: Final = f"UPDATE schedules SET (spec, revision) = (column2, column3){_FROM_ROWS}"
 # A hold stays in force, so that removing a schedule does not release its runs.
 _PRUNE: Final = (
     f"UPDATE schedules SET spec = column2, deleted_digest = digest, digest = '{NO_DIGEST}', deleted_ms = column3,"
@@ -169,6 +170,16 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         if edit.spec.is_rule and edit.stored is not None and edit.stored.spec.is_rule and edit.outcome != "unchanged":
             rule_edits.on_rule_edited(commit, edit.stored, principal)
     return outcomes
+
+
+def put_required_defaults(commit: Commit, defaults: Mapping[str, bool]) -> None:
+    """Store the `required_by_default` of schedules, given by ID. Their runs and skips keep their marks."""
+    values = []
+    for row in schedule_lists.by_id(commit.tables, list(defaults)):
+        spec = msgspec.structs.replace(row.spec, required_by_default=defaults[row.schedule_id] or msgspec.UNSET)
+        values.append((row.schedule_id, _encoder.encode(spec), commit.revision))
+        commit.mark_changed(f"schedule:{row.schedule_id}")
+    _write_in_batches(commit, _PUT_SPEC, values)
 
 
 def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:

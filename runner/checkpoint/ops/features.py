@@ -206,3 +206,5 @@ class Feature(Enum):
     """Work that does not declare `idempotent` is interrupted when it is cut off, and a retiming does not repeat it."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
+    REQUIRED_BY_DEFAULT = 12
+    """One-off jobs, and schedules that are due at most once a day, are required unless they declare `required = false`."""

@@ -140,6 +140,8 @@ class Apply(Struct, frozen=True, tag="apply"):
         zone_offsets: by time zone, the `PinZone.offsets` for schedules with `once` that have none yet.
         successors: by ID, the new name of each `affected` schedule that `shift` concerns, or None if it is pruned.
             The owner needs it for `replanned`. The state machine ignores it.
+        required_defaults: by ID, the new `required_by_default` of stored schedules. That alone is no edit, and it also
+            changes for dependants that the apply omits.
     """
 
     operation: Operation
@@ -157,6 +159,7 @@ class Apply(Struct, frozen=True, tag="apply"):
     zone_offsets: dict[str, str] | UnsetType = UNSET
     successors: dict[str, str | None] | UnsetType = UNSET
     replanned: tuple[Replanned, ...] | UnsetType = UNSET
+    required_defaults: dict[str, bool] | UnsetType = UNSET
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):

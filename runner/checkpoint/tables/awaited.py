@@ -9,6 +9,7 @@ import sqlite3
 from functools import cached_property
 from typing import Final
 
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED
@@ -54,7 +55,7 @@ class AwaitedRecords:
     def _leads_to(self, dependant_id: str) -> bool:
         link = queries.schedule(self._db, dependant_id)
         # The links of deleted schedules are not validated, and may form a cycle.
-        for _ in range(queries.MAX_CHAIN):
+        for _ in range(MAX_CHAIN):
             link = None if link is None else coverage.upstream_of(self._db, link)
             if link is None:
                 return False

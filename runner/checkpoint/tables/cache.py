@@ -347,7 +347,7 @@ class Cache:
         if run.is_delivery:
             self._update_in_flight(before, run)
         if before.outstanding_revision is not None or run.outstanding_revision is not None:
-            outstanding.update(self.db, run)
+            outstanding.update(self.db, run, is_by_default=self._is_job_required_by_default(run))
         if run.ended_ms is not None and before.ended_ms is None and self._is_required_job(run):
             job_deadlines.remove(self._db, run.schedule_id)
         if run.run_id not in self._changes.new_runs:
@@ -357,6 +357,9 @@ class Cache:
     def _is_required_job(self, run: Run) -> bool:
         spec = self.schedule_of(run).spec
         return spec.required is True and spec.is_job
+
+    def _is_job_required_by_default(self, record: Run | SkipRange) -> bool:
+        return isinstance(record, Run) and record.is_job and self.schedule_of(record).spec.is_required_by_default
 
     def put_deadline(self, deadline: job_deadlines.JobDeadline) -> None:
         """Write a job's deadline at once, without writing the buffered jobs of its batch."""
@@ -443,7 +446,7 @@ class Cache:
     def _update_outstanding(self, record: Run | SkipRange) -> None:
         """Bring the lookup table in step with a record's mark. Work that was never outstanding costs no statement."""
         if record.outstanding_revision is not None:
-            outstanding.update(self.db, record)
+            outstanding.update(self.db, record, is_by_default=self._is_job_required_by_default(record))
 
     def count_for_metrics(self, schedule_id: str, state: RunState, by: int = 1) -> None:
         """Add `by` to a schedule's metric for `state`. One-off jobs and states outside `COUNTED` are ignored."""

@@ -13,7 +13,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Event, Run, Schedule
 from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
-from fencepost.runner.checkpoint.tables.schema import EXPIRING, FACT_NAME
+from fencepost.runner.checkpoint.tables.schema import CHANGES, EXPIRING, FACT_NAME
 
 RETENTION_MS: Final = 400 * 86_400_000
 """For events that belong to no run: a year, and time for its audit."""
@@ -38,6 +38,16 @@ ALL_EVENTS: Final = f"(SELECT {_COLUMNS} FROM events UNION ALL SELECT {_COLUMNS}
 """SQL: a subquery for the rows of both tables. Only its revision and ordinal are indexed."""
 
 _PAUSES: Final = f"{SELECT_EVENTS} INDEXED BY events_of_pauses WHERE op = 'disable' AND {FACT_NAME} = ? ORDER BY revision DESC LIMIT 5"
+_LAST_FREEZE: Final = "SELECT MAX(revision) FROM events INDEXED BY events_of_freezes WHERE op = 'freeze'"
+_LAST_HOLD: Final = (
+    f"SELECT revision FROM events INDEXED BY events_of_pauses WHERE op = 'disable' AND {FACT_NAME} = :name"
+    " AND json_extract(fact, '$.reason') = 'hold' ORDER BY revision DESC LIMIT 1"
+)
+_CHANGES: Final = f"SELECT at_ms FROM events INDEXED BY events_of_changes WHERE {CHANGES}"
+_RELEASES: Final = (
+    f"{_CHANGES} AND op = 'unfreeze' AND revision >= ({_LAST_FREEZE}) ORDER BY revision LIMIT 1",
+    f"{_CHANGES} AND op = 'enable' AND {FACT_NAME} = :name AND revision >= ({_LAST_HOLD}) ORDER BY revision LIMIT 1",
+)
 _DELETE: Final = "DELETE FROM events WHERE run_id IN (SELECT value FROM json_each(?))"
 _DELETE_ROUTINE: Final = (
     "DELETE FROM routine_events WHERE (run_high, run_low) IN"
@@ -71,6 +81,11 @@ def pause_event(db: sqlite3.Connection, row: Schedule) -> Event | None:
     found = [Event(*each) for name in names for each in db.execute(_PAUSES, (name,))]
     current = [each for each in found if row.paused_ms is not None and each.at_ms >= row.paused_ms]
     return max(current, key=lambda each: (each.evidence is not None, each.revision), default=None)
+
+
+def last_release_ms(db: sqlite3.Connection, qualified_name: str) -> int:
+    """Return when the latest freeze or the latest hold of a schedule ended, whichever is later; 0 if neither has."""
+    return max((at_ms for query in _RELEASES for (at_ms,) in db.execute(query, {"name": qualified_name})), default=0)
 
 
 def count_pruned_by_key(db: sqlite3.Connection, *, since_ms: int) -> dict[str | None, int]:

@@ -1,4 +1,4 @@
-"""The lookup table of unfinished required jobs, by the time at which each is late. It is used from cluster version 8.
+"""The lookup table of the unfinished jobs that declare `required`, by the time at which each is late.
 
 A task can have any number of jobs, of which only some are required, each with a limit of its own. No index of `runs`
 or `schedules` could find the late ones without passing over the others.

@@ -25,8 +25,8 @@ TASK_PREFIX: Final = "task:"
 
 _KEY: Final = "at_ms, is_run, id"
 _ADD: Final = (
-    f"INSERT INTO outstanding ({_KEY}, namespace, work, stage, count, kept_runs, revision)"
-    " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"
+    f"INSERT INTO outstanding ({_KEY}, namespace, work, stage, count, kept_runs, revision, is_by_default)"
+    " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 )
 _REMOVE: Final = (
     f"DELETE FROM outstanding WHERE ({_KEY}) = (?, ?, ?) RETURNING namespace, work, stage, count, kept_runs"
@@ -40,6 +40,10 @@ _OF_WORK: Final = "namespace = ? AND work = ?"
 _NEWEST: Final = (
     f"SELECT revision, {_KEY} FROM outstanding INDEXED BY outstanding_by_revision WHERE {_OF_WORK} AND stage = ?"
     " ORDER BY revision DESC LIMIT 1"
+)
+_NEWEST_DECLARED: Final = (
+    f"SELECT revision, {_KEY} FROM outstanding INDEXED BY outstanding_declared WHERE {_OF_WORK} AND stage = ?"
+    " AND is_by_default IS NULL ORDER BY revision DESC LIMIT 1"
 )
 _REVISION_OF_TOTAL: Final = (
     "SELECT MAX(revision) FROM outstanding INDEXED BY outstanding_by_revision"
@@ -65,8 +69,12 @@ class Group(NamedTuple):
     occurrences: int
 
 
-def update(db: sqlite3.Connection, record: Run | SkipRange) -> None:
-    """Add, replace or remove a record's entry, as its mark demands."""
+def update(db: sqlite3.Connection, record: Run | SkipRange, *, is_by_default: bool = False) -> None:
+    """Add, replace or remove a record's entry, as its mark demands.
+
+    Args:
+        is_by_default: it is the run of a one-off job that is required only by default.
+    """
     remove(db, record)
     if not is_outstanding(record):
         return
@@ -75,7 +83,7 @@ def update(db: sqlite3.Connection, record: Run | SkipRange) -> None:
     # `keep` limits the finished runs of scheduled occurrences, and these must not use up that limit.
     is_kept_run = isinstance(record, Run) and record.scheduled_for_ms is not None and record.ended_ms is not None
     total = (record.namespace, _work_of(record), stage_of(record), count, int(is_kept_run))
-    db.execute(_ADD, (key.at_ms, key.rank, key.id, *total, record.outstanding_revision))
+    db.execute(_ADD, (key.at_ms, key.rank, key.id, *total, record.outstanding_revision, is_by_default or None))
     db.execute(_ADD_TO_TOTAL, total)
 
 
@@ -189,8 +197,12 @@ def count_kept_runs(db: sqlite3.Connection, namespace: str, schedule_id: str) ->
 
 
 def newest(db: sqlite3.Connection, group: Group) -> tuple[int, Run | SkipRange] | None:
-    """Return the record that joined a group last, and the revision at which it did; None if the group is now empty."""
-    row = db.execute(_NEWEST, (group.namespace, group.work, group.stage)).fetchone()
+    """Return the record that joined a group last, and the revision at which it did; None if the group is now empty.
+
+    Jobs that are required only by default count only if the group has no others, so that they never hide one that pages.
+    """
+    key = (group.namespace, group.work, group.stage)
+    row = db.execute(_NEWEST_DECLARED, key).fetchone() or db.execute(_NEWEST, key).fetchone()
     return None if row is None else (row[0], record_at(db, RunCursor(*row[1:])))
 
 

@@ -80,9 +80,6 @@ _ENDPOINTS: Final = (
 _HELD: Final = f"SELECT COUNT(*) FROM attempts WHERE authority = pools.name AND {HOLDING}"
 _POOLS: Final = f"SELECT name, capacity, ({_HELD}) - ({_HELD} AND exempt = 1) FROM pools"  # each has a covering index
 
-MAX_CHAIN: Final = 16
-"""Maximum length of a dependency chain."""
-
 Condition = tuple[object, ...]
 """An SQL fragment followed by its parameters."""
 

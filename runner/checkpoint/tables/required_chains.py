@@ -1,4 +1,4 @@
-"""Queries of required schedules and the schedules that they run after. Other work costs them nothing."""
+"""Queries of the schedules that declare `required`, and of those that they run after. Other work costs them nothing."""
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
@@ -20,11 +20,14 @@ REQUIRED_BY_NAME: Final = f"schedules_required WHERE {IS_REQUIRED} AND {IS_SCHED
 """The index for a `NameScan` of required schedules, including deleted ones."""
 
 
-def chains_through(condition: str = "TRUE") -> str:
+def chains_through(condition: str = "TRUE", *, required: str = IS_REQUIRED) -> str:
     """Return SQL that defines `chains` for the schedules in the JSON array `:ids` that meet a condition.
 
     It has a row for each of these links and each required schedule that is the link, or runs after it. It reads only the
     links and the schedules below them.
+
+    Args:
+        required: the SQL for a required schedule.
     """
     # Without the `+`, SQLite would not seek on the upstream's name.
     return f"""
@@ -36,7 +39,7 @@ def chains_through(condition: str = "TRUE") -> str:
     ), chains AS (
         SELECT link_id, id AS required_id, namespace, name, spec, deleted_ms,
             IFNULL({REQUIRED_WITHIN_S} * 1000, {DEFAULT_WITHIN_MS}) AS within_ms
-        FROM below CROSS JOIN schedules ON schedule_id = id WHERE {IS_REQUIRED} AND {IS_SCHEDULE}
+        FROM below CROSS JOIN schedules ON schedule_id = id WHERE {required} AND {IS_SCHEDULE}
     )"""
 
 

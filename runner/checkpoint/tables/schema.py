@@ -185,6 +185,7 @@ CREATE TABLE outstanding (
     at_ms INTEGER NOT NULL, is_run INTEGER NOT NULL, id TEXT NOT NULL,
     namespace TEXT NOT NULL, work TEXT NOT NULL, stage TEXT NOT NULL,
     count INTEGER NOT NULL, kept_runs INTEGER NOT NULL, revision INTEGER NOT NULL,
+    is_by_default INTEGER,
     PRIMARY KEY (at_ms, is_run, id)
 ) STRICT, WITHOUT ROWID"""
 _OUTSTANDING_TOTALS: Final = """
@@ -281,6 +282,11 @@ IS_NAMESPACE_RULE: Final = "listens = 1"
 IS_GLOBAL_RULE: Final = "listens = 3"
 WATCHES_CLUSTER: Final = "listens >= 2"
 IS_REQUIRED: Final = "json_extract(spec, '$.required') IS 1"
+"""SQL: the schedule or job declares `required = true`."""
+IS_REQUIRED_OR_DEFAULT: Final = (
+    "IFNULL(json_extract(spec, '$.required'), json_extract(spec, '$.required_by_default')) IS 1"
+)
+"""SQL: `ScheduleSpec.is_required`. It has no index, which every one-off job would have to update."""
 ONCE_ID: Final = "json_extract(spec, '$.once.id')"
 HAS_ONCE: Final = f"{IS_SCHEDULE} AND {ONCE_ID} IS NOT NULL"
 IS_DELIVERY: Final = "endpoint IS NOT NULL"
@@ -555,6 +561,7 @@ _INDEXES: Final = (
     "CREATE INDEX outstanding_by_time ON outstanding (namespace, at_ms, is_run, id)",
     "CREATE INDEX outstanding_of_work ON outstanding (namespace, work, at_ms, is_run, id)",
     "CREATE INDEX outstanding_by_revision ON outstanding (namespace, work, stage, revision)",
+    "CREATE INDEX outstanding_declared ON outstanding (namespace, work, stage, revision) WHERE is_by_default IS NULL",
     f"CREATE INDEX period_records_of_schedule ON period_records (schedule_id, until_ms) WHERE {REVOCABLE}",
     f"CREATE INDEX period_records_to_check ON period_records (check_ms) WHERE {AWAITS_SKIP}",
     "CREATE INDEX removed_jobs_by_time ON removed_jobs (keys_before_ms)",

@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.tables.index_scan import MAX_SORTED, IndexRange
 from fencepost.runner.checkpoint.tables.restored import AWAITS_DECISION
 from fencepost.runner.checkpoint.tables.schema import (
     IS_JOB,
+    IS_REQUIRED_OR_DEFAULT,
     IS_RULE,
     JOB_RUN,
     JOB_TASK,
@@ -61,7 +62,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     "ended_by": "runs.revision <= :ended_by",
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
     "outstanding": "runs.outstanding_revision IS NOT NULL AND runs.resolution IS NULL",
-    "awaits_result": "runs.outstanding_revision IS NULL AND json_extract(schedules.spec, '$.required')",
+    "awaits_result": f"runs.outstanding_revision IS NULL AND {IS_REQUIRED_OR_DEFAULT}",
     "restored": AWAITS_DECISION,
     "without_notifications": f"NOT {IS_RULE}",
 }

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
 from fencepost.runner.checkpoint.states.resolution import is_done
@@ -221,7 +222,7 @@ def _runs_only_by_force(db: sqlite3.Connection, upstream: Schedule, at_ms: int) 
 
 def _upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
     """Yield the schedules up a chain, nearest first."""
-    for _ in range(queries.MAX_CHAIN):
+    for _ in range(MAX_CHAIN):
         trigger = schedule.spec.trigger
         if not isinstance(trigger, After):
             return

@@ -490,15 +490,16 @@ def group_without_advice(
     db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
 ) -> OutstandingGroupForm:
     """Describe a group from its `outstanding.newest`, without the notes and commands, which cost far more."""
-    is_job = group.work.startswith(TASK_PREFIX)
+    is_job, schedule = group.work.startswith(TASK_PREFIX), _schedule_of(db, record)
     form = OutstandingGroupForm(
         namespace=group.namespace,
         name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
         schedule_id=None if is_job else group.work,
         stage=group.stage,
         count=group.occurrences,
-        latest=_without_advice(_schedule_of(db, record), record),
+        latest=_without_advice(schedule, record),
         revision=revision,
+        is_by_default=is_job and schedule.spec.is_required_by_default,
     )
     return _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)
 

@@ -11,6 +11,7 @@ from fencepost.models.schedules import (
 )
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.management.advice.ports import DiagnoseTarget
@@ -39,7 +40,7 @@ class DependencyChains:
     def chain_of(self, row: Schedule) -> Chain:
         """Return the schedule, then its upstream schedules, nearest first, until one is missing. Lookups are cached."""
         chain = [row]
-        while isinstance(row.spec.trigger, After) and len(chain) <= queries.MAX_CHAIN:
+        while isinstance(row.spec.trigger, After) and len(chain) <= MAX_CHAIN:
             name = (row.spec.namespace, row.spec.trigger.schedule)
             if name not in self._rows:
                 self._rows[name] = queries.schedule_named(self._db, *name)

@@ -85,6 +85,7 @@ def late_forms(
             since=format_timestamp(found.first[0].late_ms),
             latest=format_timestamp(found.latest_ms),
             waits_for=_describe_wait(db, found.first[0].run, diagnose),
+            is_by_default=found.is_by_default,
         )
         yield _with_run(db, form, [each.run for each in found.first])
 

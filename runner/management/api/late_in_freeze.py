@@ -11,6 +11,7 @@ from typing import Final
 
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.tables import coverage, queries, required_chains, time_jumps
 from fencepost.runner.checkpoint.tables.schema import IS_DEFINED_SCHEDULE
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced, batches
@@ -100,7 +101,7 @@ class _Deadlines:
 def _first_unplanned_ms(db: sqlite3.Connection, schedule_id: str) -> int | None:
     root = queries.schedule(db, schedule_id)
     assert root is not None, "found in the same read"
-    for _ in range(queries.MAX_CHAIN):
+    for _ in range(MAX_CHAIN):
         if (upstream := coverage.upstream_of(db, root)) is None:
             break
         root = upstream

@@ -1,13 +1,14 @@
 """Finds late work. Each schedule or task takes a bounded number of rows, however much of its work is late.
 
 Schedules need no stored deadline: their runs are indexed in order of time, and share one limit. So an edit of
-`required` or `required_within` applies at once. One-off jobs are found through `job_deadlines`.
+`required` or `required_within` applies at once. One-off jobs that declare `required` are found through `job_deadlines`.
+Those that are required by default are too many to store a deadline for each, and are found among the oldest open runs.
 """
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -30,7 +31,7 @@ from fencepost.runner.checkpoint.tables import (
 from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
-from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED_OR_DEFAULT, JOB_RUN, JOB_TASK, NOT_DELIVERY
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.forms import due_times
@@ -40,6 +41,8 @@ MAX_EXAMINED: Final = 20
 """Runs of one kind, per schedule or task."""
 MAX_EARLY: Final = 5
 """How many open runs of each busy schedule are examined for a move to an earlier day."""
+MAX_OLD_RUNS: Final = 500
+"""How many of the oldest runs in each open state are searched for jobs that are required by default."""
 
 
 def _id_bound(at_ms: str) -> str:
@@ -65,9 +68,22 @@ def _has_old_run(schedule_id: str, due_ms: str) -> str:
     return f"(EXISTS ({by_id}) OR EXISTS ({_early_runs(schedule_id, due_ms)}))"
 
 
+_CHAINS: Final = chains_through(_has_old_run("value", ":now - :shortest"), required=IS_REQUIRED_OR_DEFAULT)
 _SUSPECTS: Final = (
-    f"{chains_through(_has_old_run('value', ':now - :shortest'))} SELECT DISTINCT namespace, name, required_id"
+    f"{_CHAINS} SELECT DISTINCT namespace, name, required_id"
     f" FROM chains WHERE {_has_old_run('link_id', ':now - within_ms')}"
+)
+_OPEN_STATES: Final = ("Pending", "Active", "Cancelling", "Unknown")
+_OLD_IN_STATE: Final = (
+    "SELECT run_id, schedule_id, namespace, schedule, endpoint, needs, ended_ms FROM runs INDEXED BY runs_by_state"
+    f" WHERE state = :state AND run_id < {_id_bound(':due')} ORDER BY run_id LIMIT {MAX_OLD_RUNS}"
+)
+_OLD_JOBS: Final = f"FROM ({_OLD_IN_STATE}) AS old WHERE {JOB_RUN} AND {NOT_DELIVERY} AND ended_ms IS NULL"
+_TASKS_OF_OLD_JOBS: Final = f"SELECT DISTINCT namespace, needs {_OLD_JOBS}"
+_OLD_DEFAULT_JOBS: Final = (
+    f"SELECT run_id {_OLD_JOBS} AND namespace = :namespace AND needs = :task AND"
+    " (SELECT json_extract(spec, '$.required_by_default') FROM schedules WHERE schedule_id = old.schedule_id)"
+    f" LIMIT {MAX_EXAMINED}"
 )
 _EARLY_RUNS: Final = _early_runs(":id", ":due")
 _IS_REPEAT: Final = (
@@ -110,12 +126,14 @@ class LateWork(NamedTuple):
         first: those that were examined, oldest first.
         number: a lower bound if `has_more`.
         latest_ms: when the last that is known became late.
+        is_by_default: they are one-off jobs that are required only by default.
     """
 
     first: list[LateOccurrence]
     number: int
     has_more: bool
     latest_ms: int
+    is_by_default: bool = False
 
 
 def scan_possibly_late_work(
@@ -137,18 +155,29 @@ def scan_possibly_late_work(
         found += (PossiblyLateWork(namespace, schedule_id) for (namespace, _), schedule_id in batch)
         yield
     db = yield
-    tasks = (PossiblyLateWork(namespace, f"{TASK_PREFIX}{task}") for namespace, task in job_deadlines.tasks(db))
+    names = set(job_deadlines.tasks(db))
+    for state in _OPEN_STATES:
+        names.update(db.execute(_TASKS_OF_OLD_JOBS, {"state": state, "due": now_ms - lateness.DEFAULT_WITHIN_MS}))
+    tasks = (PossiblyLateWork(namespace, f"{TASK_PREFIX}{task}") for namespace, task in sorted(names))
     return found + [each for each in tasks if namespaces is None or each.namespace in namespaces]
 
 
 def find(db: sqlite3.Connection, suspect: PossiblyLateWork, now_ms: int) -> LateWork | None:
     """Return a suspect's late occurrences, or None if it has none."""
     if suspect.work.startswith(TASK_PREFIX):
-        return _of_task(db, suspect.namespace, suspect.work.removeprefix(TASK_PREFIX), now_ms)
+        namespace, task = suspect.namespace, suspect.work.removeprefix(TASK_PREFIX)
+        return _of_task(db, namespace, task, now_ms) or _of_default_jobs(db, namespace, task, now_ms)
     schedule = queries.schedule(db, suspect.work)
-    if schedule is None or not schedule.spec.required:
+    if schedule is None or not schedule.spec.is_required:
         return None
-    found = [each for each in _unfinished_occurrences(db, schedule, now_ms) if each.late_ms <= now_ms]
+    unfinished = _unfinished_occurrences(db, schedule, now_ms)
+    if schedule.spec.is_required_by_default:
+        unfinished = _under_default(db, unfinished)
+    return _late_among(unfinished, now_ms)
+
+
+def _late_among(unfinished: Iterable[LateOccurrence], now_ms: int) -> LateWork | None:
+    found = [each for each in unfinished if each.late_ms <= now_ms]
     found.sort(key=lambda each: each.late_ms)
     return LateWork(found, len(found), len(found) >= MAX_EXAMINED, found[-1].late_ms) if found else None
 
@@ -183,6 +212,38 @@ def _of_task(db: sqlite3.Connection, namespace: str, task: str, now_ms: int) -> 
         return None
     has_more = number == job_deadlines.MAX_COUNTED or len(repeats) == MAX_EXAMINED
     return LateWork(found, number + len(repeats), has_more, max(latest_ms or 0, found[-1].late_ms))
+
+
+def _of_default_jobs(db: sqlite3.Connection, namespace: str, task: str, now_ms: int) -> LateWork | None:
+    """Return those of a task's late jobs that are required only by default."""
+    values = {"namespace": namespace, "task": task, "due": now_ms - lateness.DEFAULT_WITHIN_MS}
+    rows = (row for state in _OPEN_STATES for row in db.execute(_OLD_DEFAULT_JOBS, values | {"state": state}))
+    unfinished = []
+    for run in queries.runs_by_id(db, [run_id for (run_id,) in rows]):
+        job = queries.schedule(db, run.schedule_id)
+        assert job is not None, "a job's row outlives its run"
+        unfinished.append(LateOccurrence(_start_ms(db, job, run) + _allowed_ms(db, job, run), run))
+    found = _late_among(_under_default(db, unfinished), now_ms)
+    return None if found is None else found._replace(is_by_default=True)
+
+
+def _under_default(db: sqlite3.Connection, unfinished: Iterable[LateOccurrence]) -> Iterator[LateOccurrence]:
+    """Leave out what is not late for work that is required only by default.
+
+    A freeze or a hold is a person's decision, and the work gets a new day after it. A webhook is retried until its own
+    limits, and is outstanding then.
+    """
+    if queries.head(db).frozen:
+        return
+    for late_ms, run in unfinished:
+        if run is None or run.is_delivery:
+            continue
+        schedule = queries.schedule(db, run.schedule_id)
+        assert schedule is not None, "a schedule's row outlives its runs"
+        if schedule.is_held:
+            continue
+        released_ms = _before_rewind_ms(db, events.last_release_ms(db, schedule.spec.qualified_name))
+        yield LateOccurrence(max(late_ms, released_ms + lateness.DEFAULT_WITHIN_MS), run)
 
 
 def _run_of_job(db: sqlite3.Connection, schedule_id: str) -> Run | None:
@@ -247,7 +308,7 @@ def _awaits(db: sqlite3.Connection, dependant: Schedule, run: Run) -> bool:
     record = queries.run_or_skip_at(db, dependant.schedule_id, run.scheduled_for_ms)
     if record is not None and record.resolution is not None:
         return False
-    is_owed = isinstance(record, SkipRange) and (is_outstanding(record) or not dependant.spec.required)
+    is_owed = isinstance(record, SkipRange) and (is_outstanding(record) or not dependant.spec.is_required)
     return (record is None or is_owed) and is_followed(dependant, success, VERSION)
 
 

@@ -79,6 +79,7 @@ def unsuccessful_job_forms(
             attempts = queries.attempts(db, each.run_id)
             last = next(reversed(attempts), None)
             success_ms, run = each.last_success_ms, queries.run(db, each.run_id)
+            job = None if run is None else queries.schedule(db, run.schedule_id)
             yield UnsuccessfulJobsForm(
                 namespace=namespace,
                 task=task,
@@ -96,6 +97,7 @@ def unsuccessful_job_forms(
                 is_under_review=is_under_review(attempts, now_ms),
                 is_outstanding=run is not None and is_outstanding(run),
                 needs_single_rerun=run is not None and needs_single_rerun(commit, run),
+                is_by_default=job is not None and job.spec.is_required_by_default,
                 has_more=each.has_more,
                 restored=each.restored,
                 job_id=job_id(run.schedule) if run else None,

@@ -271,8 +271,8 @@ class Voter(Protocol):
         """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429."""
         ...
 
-    def with_quota(self, op: SubmitJob) -> SubmitJob:
-        """Return a submission with its namespace's configured quota."""
+    def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
+        """Return a submission with the default of `required` and its namespace's quota."""
         ...
 
     def new_id(self) -> str:

@@ -117,7 +117,7 @@ def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) ->
     """Return whether the occurrences that show a problem are outstanding. Those that are missed or blocked are skips."""
     if run is not None and is_outstanding(run):
         return True
-    return bool(row.spec.required) and (problem == "blocked" or (problem == "missed" and run is None))
+    return row.spec.is_required and (problem == "blocked" or (problem == "missed" and run is None))
 
 
 def scan_paused(namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize) -> Sliced[list[PausedForm]]:

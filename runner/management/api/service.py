@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlencode
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from fencepost.cluster.api.relay import Relay, RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
@@ -27,6 +27,7 @@ from fencepost.models.consoles import ConsoleForm
 from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -422,7 +423,7 @@ class Management:
         else:
             change, op = parsed, parsed.build(operation, self.new_id)
         if type(op) is SubmitJob:
-            op = self.with_quota(op)
+            op = self.with_cluster_settings(op)
         if (too_far := distance_problem(op, self.clock.wall_ms())) is not None and not await self._finds_job(op):
             raise too_far
         if (precondition := endpoint.precondition) is not None:
@@ -434,7 +435,10 @@ class Management:
             return False
         return await self.node.read(lambda db: jobs.by_name(db, op.spec.namespace, op.spec.name) is not None)
 
-    def with_quota(self, op: SubmitJob) -> SubmitJob:
+    def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
+        """Return a submission with the default of `required` and its namespace's quota."""
+        if op.spec.required is UNSET and Feature.REQUIRED_BY_DEFAULT.is_in(self.node.cluster_version):
+            op = structs.replace(op, spec=structs.replace(op.spec, required_by_default=True))
         return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op
 
     def new_id(self) -> str:

@@ -20,7 +20,14 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import IN_SLICE, RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.restored import PREDATES_RESTORE
-from fencepost.runner.checkpoint.tables.schema import IS_JOB, IS_REQUIRED, JOB_RUN, NOT_DELIVERY, RUN_TASK
+from fencepost.runner.checkpoint.tables.schema import (
+    IS_JOB,
+    IS_REQUIRED,
+    IS_REQUIRED_OR_DEFAULT,
+    JOB_RUN,
+    NOT_DELIVERY,
+    RUN_TASK,
+)
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -44,10 +51,10 @@ _PAST_TIMEOUT: Final = (
 )
 # An outstanding run that is Unknown again is reported as outstanding.
 _REQUIRED: Final = (
-    f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), run_id, claimed_ms, worker"
+    f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), run_id, claimed_ms, worker, {IS_JOB} AND NOT {IS_REQUIRED}"
     f" FROM (SELECT run_id, claimed_ms, worker {IN_SLICE} AND released = 0)"
     " CROSS JOIN runs USING (run_id) CROSS JOIN schedules USING (schedule_id)"
-    f" WHERE {IS_REQUIRED} AND outstanding_revision IS NULL AND {NOT_DELIVERY}"
+    f" WHERE {IS_REQUIRED_OR_DEFAULT} AND outstanding_revision IS NULL AND {NOT_DELIVERY}"
 )
 
 
@@ -58,6 +65,7 @@ class _RequiredGroup(Struct, gc=False):
     claimed_ms: int
     run_id: str
     worker: str
+    is_by_default: bool = True
 
 
 class _Row(NamedTuple):
@@ -163,11 +171,13 @@ class UnresolvedSearch:
 
     def _read_required(self, db: sqlite3.Connection, bounds: Mapping[str, object]) -> None:
         keys = set(self._first_required)
-        for namespace, name, run_id, claimed_ms, worker in db.execute(_REQUIRED, bounds):
+        for namespace, name, run_id, claimed_ms, worker, is_by_default in db.execute(_REQUIRED, bounds):
             if not may_access(self._principal, namespace):
                 continue
             keys.add((namespace, name))
             group = self._required.setdefault((namespace, name), _RequiredGroup(0, claimed_ms, run_id, worker))
+            if not is_by_default:
+                group.is_by_default = False
             if run_id not in self._required_run_ids:
                 self._required_run_ids.add(run_id)
                 group.runs += 1
@@ -211,4 +221,5 @@ class UnresolvedSearch:
             run_id=group.run_id,
             claimed_at=format_timestamp(group.claimed_ms),
             worker=group.worker,
+            is_by_default=group.is_by_default,
         )

@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.jobs import JobBody, RescheduleBody
@@ -14,6 +13,7 @@ from fencepost.runner.management.definitions.policies import (
     checked_required_within,
     checked_retention,
     checked_retry,
+    declared_required,
     default_on_unknown,
 )
 from fencepost.runner.management.definitions.schedule import check_call, checked_webhook
@@ -61,7 +61,7 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         retention_s=checked_retention(body.retention_s),
         deadline_s=deadline_s,
         catch_up=CatchUp(window_s=deadline_s),
-        required=body.required or UNSET,
+        required=declared_required(body),
         idempotent=body.idempotent,
         required_within_s=checked_required_within(body.required_within_s, required=body.required),
     )

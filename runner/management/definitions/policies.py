@@ -5,7 +5,8 @@ from typing import Final, Literal
 from msgspec import UNSET, UnsetType
 
 from fencepost.models.common import Overlap
-from fencepost.models.definitions import CatchUpBody, RetryBody
+from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody
+from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.limits import MAX_BACKOFF_MS, MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Retry
 
@@ -123,13 +124,18 @@ def checked_deadline(deadline_s: int | None) -> int:
     return deadline_s
 
 
+def declared_required(body: JobBody | ScheduleBody) -> bool | UnsetType:
+    """Return the setting `required`, which a `required_within` implies."""
+    return True if body.required is UNSET and body.required_within_s is not UNSET else body.required
+
+
 def checked_required_within(within_s: int | UnsetType, *, required: bool | UnsetType) -> int | UnsetType:
     """Return `within_s` unchanged; raise InvalidDefinition if it is out of range, or set for work that is not required."""
     if within_s is UNSET:
         return UNSET
-    if required is not True:
+    if required is False:
         raise InvalidDefinition(
-            ("required_within_s",), "applies only to required work; set required too, or leave it out"
+            ("required_within_s",), "applies only to required work, but required is false; remove one"
         )
     if not 1 <= within_s <= MAX_RETENTION_S:
         message = f"{within_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"

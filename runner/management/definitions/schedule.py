@@ -29,6 +29,7 @@ from fencepost.runner.management.definitions.policies import (
     checked_required_within,
     checked_retention,
     checked_retry,
+    declared_required,
     default_on_unknown,
 )
 from fencepost.runner.management.definitions.shift import checked_shift
@@ -106,7 +107,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         expect_s=checked_expect(body.expect_s),
         shadow=body.shadow,
         params=checked_params(body, target),
-        required=body.required or msgspec.UNSET,
+        required=declared_required(body),
         idempotent=body.idempotent,
         required_within_s=checked_required_within(body.required_within_s, required=body.required),
         once=_checked_once(body),

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import schedule_lists
@@ -52,6 +53,7 @@ from fencepost.runner.management.deployment.context import ApplyRequest, Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.deployment.large_pruning import PruningSearch, begin_search
 from fencepost.runner.management.deployment.report import Report
+from fencepost.runner.management.deployment.required_defaults import with_required_defaults, without_opt_outs
 from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.schedule_spec import ScheduleSpec
 
@@ -223,12 +225,17 @@ def _read_summaries(group: SourceGroup, after: str, state: State) -> list[Summar
 def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult:
     """Match the definitions with the stored schedules, or return the refusal of a rename or a deletion."""
     commit = state.commit
+    has_defaults = commit.has(Feature.REQUIRED_BY_DEFAULT)
+    if not has_defaults:
+        op = without_opt_outs(op)
     if request.is_retry:
         rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
         return Context(request, op, Deployment(rows), state)
     plan = match_rows(commit, op)
     if isinstance(plan, OpResult):
         return plan
+    if has_defaults:
+        op = with_required_defaults(commit.tables, op, plan)
     removed = (row.spec.full_name for row in plan.removed)
     affected = (*plan.new_names, *removed, *upstreams.upstreams_to_plan(commit, op, plan))
     op = replace(op, affected=affected or UNSET, successors=_successors(op, plan) or UNSET)

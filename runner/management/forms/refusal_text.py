@@ -12,8 +12,7 @@ from fencepost.models.resolve_commands import format_resolve
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
-from fencepost.runner.checkpoint.limits import MAX_WAITING
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
+from fencepost.runner.checkpoint.limits import MAX_CHAIN, MAX_WAITING
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.deployment_text import explain_deployment_refusal
 from fencepost.runner.management.forms.fact_text import report_sentence

@@ -118,6 +118,7 @@ def schedule_form(
         after=trigger.schedule if isinstance(trigger, After) else None,
         manual=isinstance(trigger, Manual) or UNSET,
         params=spec.params,
+        required_by_default=spec.is_required_by_default or UNSET,
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.endpoint or UNSET,

@@ -70,7 +70,7 @@ def test_a_pipe_keeps_every_condition_and_detail():
 
 
 def test_the_newest_failure_comes_first():
-    site = started_job(idempotent=False)
+    site = started_job(idempotent=False, required=False)
     site.is_cut_off()
     asyncio.run(site.define(payout(idempotent=True, required=False)))
     site.run_id = site.due(15)

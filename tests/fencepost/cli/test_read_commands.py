@@ -118,7 +118,7 @@ def test_a_forbidden_show_suggests_other_commands(tmp_path: Path, capsys: pytest
 def test_show_schedule_mentions_the_latest_run_except_in_json(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    whole = responds_json(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60}]})
+    whole = responds_json(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60, "required": True}]})
     latest = responds(ShowForm, {"run_id": "r1", "namespace": "ops", "schedule": "beat", "state": "Failed"})
     words = ["show", "ops/beat", "--config"]
     with ScriptedVoter(latest, whole, problem(404, "not_done"), whole, latest, whole) as voter:

@@ -211,11 +211,18 @@ def test_other_work_that_a_backfill_holds_back_leaves_no_skip(site):
 
 @pytest.mark.parametrize("is_pruned_first", [True, False])
 def test_a_backfill_prints_the_command_for_a_dependant_that_retention_holds_back(site, is_pruned_first):
-    deploy(site, [hourly("load", cron="0 23 * * *"), hourly("tick", after="load", retention="1m")], "shop")
+    deploy(
+        site,
+        [
+            hourly("load", cron="0 23 * * *", required=False),
+            hourly("tick", after="load", retention="1m", required=False),
+        ],
+        "shop",
+    )
     site.advance(23, 40, work=True)
     if is_pruned_first:
         site.prune(40)
-    warning = site.deploy(file=[hourly("load", cron="0 6 * * *")], options="--set shop")
+    warning = site.deploy(file=[hourly("load", cron="0 6 * * *", required=False)], options="--set shop")
     output = site.follow(warning, "backfill")
     site.prune(40.1)
     site.drain()

@@ -237,15 +237,17 @@ def test_without_once_only_a_run_with_the_same_parameters_excuses_a_start_that_d
 
 
 def test_work_that_is_not_required_gets_only_the_warning(bank):
-    begin(bank, "01-02T12:00", payment(EARLY, required=None))
-    assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[payment(EARLY, required=None, **FROM_THE_6TH)])
+    begin(bank, "01-02T12:00", payment(EARLY, required=False))
+    assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[payment(EARLY, required=False, **FROM_THE_6TH)])
     assert (bank.run_until("01-06T12:00"), outstanding(bank)) == (days(1, 2, 6), [])
 
 
 def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
     dependant = hourly("pay", after="tick", once=DAILY, required=True)
-    begin(bank, "01-02T12:00", hourly("tick", cron=EARLY), dependant)
-    assert "2026-01-03 to 2026-01-05" in bank.deploy(file=[hourly("tick", cron=EARLY, **FROM_THE_6TH)], options="")
+    begin(bank, "01-02T12:00", hourly("tick", cron=EARLY, required=False), dependant)
+    assert "2026-01-03 to 2026-01-05" in bank.deploy(
+        file=[hourly("tick", cron=EARLY, required=False, **FROM_THE_6TH)], options=""
+    )
     bank.run_until("01-04T12:00")
     bank.paste(bank.alert())
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
@@ -254,8 +256,10 @@ def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
 @pytest.mark.parametrize("program", ["load", "other"])
 def test_a_dependants_day_is_outstanding_when_its_upstream_is_replaced(bank, program):
     settings = {"once": DAILY, "required": True}
-    begin(bank, "01-02T12:00", hourly("tick", "load", cron=LATE), hourly("pay", after="tick", **settings))
-    bank.deploy(file=[hourly("new", program, cron=EARLY), hourly("pay", after="new", **settings)])
+    begin(
+        bank, "01-02T12:00", hourly("tick", "load", cron=LATE, required=False), hourly("pay", after="tick", **settings)
+    )
+    bank.deploy(file=[hourly("new", program, cron=EARLY, required=False), hourly("pay", after="new", **settings)])
     bank.advance(hour_of("2026-01-02T19:00Z"))
     bank.paste(bank.alert())
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])

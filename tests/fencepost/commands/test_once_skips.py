@@ -23,7 +23,7 @@ def no_other_tasks(monkeypatch):
 
 def after_test_run(**payout):
     shop = OnceShop(**payout)
-    shop.add_dependant()
+    shop.add_dependant(required=False)
     shop.cli("trigger shop/pay --param dry_run=true")
     shop.go_to(1, 12)
     return shop

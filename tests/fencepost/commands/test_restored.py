@@ -29,7 +29,8 @@ HOUR_MS = 3_600_000
 
 
 async def submit(site, job_id, **settings):
-    job = {"namespace": "demo", "id": job_id, "call": {"task": "pay"}, "idempotent": True} | settings
+    job = {"namespace": "demo", "id": job_id, "call": {"task": "pay"}, "idempotent": True, "required": False}
+    job |= settings
     return (await site.post("/v1/jobs", {key: value for key, value in job.items() if value is not None}))["run_id"]
 
 

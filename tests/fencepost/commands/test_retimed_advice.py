@@ -22,7 +22,7 @@ def payment(hour, name="tick"):
 
 
 def chain(hour):
-    load = hourly("load", cron=f"0 {hour} * * *", idempotent=True, retry={"attempts": 1})
+    load = hourly("load", cron=f"0 {hour} * * *", idempotent=True, required=False, retry={"attempts": 1})
     return [load, hourly("tick", "pay", after="load", idempotent=False, required=True)]
 
 

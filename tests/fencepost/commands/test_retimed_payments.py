@@ -327,7 +327,7 @@ def test_a_restore_keeps_the_skip(paid):
 def test_a_payment_that_a_restore_may_have_lost_counts(paid):
     paid.restore(30.5)
     paid.deploy(file=[payment(7)])
-    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 55], surplus(31))
+    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 55], [("tick", 30, "restored"), *surplus(31)])
 
 
 @pytest.mark.parametrize("overlap", ["queue_all", "cancel_previous"])
@@ -450,7 +450,7 @@ def test_one_forced_backfill_runs_the_whole_chain(site):
     site.deploy(file=[load(6) | {"idempotent": False}, payout()])
     site.advance(6, work=True)
     site.deploy(file=[load(7) | {"idempotent": False}, payout()])
-    assert (paid_until(site, 7), outstanding(site)) == ([6], surplus(7, name="load"))
+    assert (paid_until(site, 7), outstanding(site)) == ([6], [*surplus(7, name="load"), ("tick", 7, "not_succeeded")])
     site.cli(f"backfill {occurrence(7, 'load')} --force")
     assert (site.drain(), outstanding(site)) == ([6, 7], [])
 
@@ -495,14 +495,14 @@ def test_a_first_run_within_half_an_interval_is_skipped(paid, origins, payments,
 @pytest.mark.parametrize("cause", ["outage", "pause"])
 @pytest.mark.parametrize("is_triggered_first", [True, False])
 def test_a_missed_payment_that_was_triggered_is_not_made_again(site, moved, cause, is_triggered_first):
-    site.deploy(file=[payment(6)])
+    site.deploy(file=[payment(6, required=False)])
     if cause == "pause":
         site.cli(f"disable demo/tick --until {at(8)}")
     site.advance(8)
     if is_triggered_first:
         site.cli("trigger demo/tick")
         site.drain()
-    assert (f"will skip {at(9)}" in site.deploy(file=[moved])) is is_triggered_first
+    assert (f"will skip {at(9)}" in site.deploy(file=[moved | {"required": False}])) is is_triggered_first
     if not is_triggered_first:
         site.advance(8.5)
         site.cli(f"trigger demo/{moved['name']}")
@@ -518,7 +518,7 @@ def test_strict_accepts_a_move_after_a_manual_run_and_its_start_avoids_the_page(
     warning = site.deploy(file=[payment(9)], options="--strict")
     assert f"may have run at {at(8)}" in warning
     site.deploy(file=[payment(9) | advised_keys(warning)], options="--strict")
-    assert (paid_until(site, 33), outstanding(site)) == ([8, 33], [])
+    assert (paid_until(site, 33), outstanding(site)) == ([8, 33], [("tick", 6, "missed_window")])
 
 
 def trigger_and_cancel(site):
@@ -556,7 +556,10 @@ def test_a_payout_that_was_triggered_after_its_load_failed(site):
     site.cli("trigger demo/tick")
     site.drain()
     assert f"demo/tick will skip {at(7)}" in site.deploy(file=[load(7), payout()])
-    assert (paid_until(site, 8), outstanding(site)) == ([6], surplus(7))
+    assert (paid_until(site, 8), outstanding(site)) == (
+        [6],
+        [("load", 6, "exit"), ("tick", 6, "not_succeeded"), *surplus(7)],
+    )
 
 
 def test_an_origin_beside_listed_times_keeps_the_rule_of_half_an_interval(site):

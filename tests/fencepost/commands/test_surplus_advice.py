@@ -18,8 +18,8 @@ from tests.support.recovering import UNNEEDED, Person
 def moved_payment(tmp_path, **settings):
     site = Site(tmp_path)
     for hour in (6, 7):
-        payment = hourly("tick", "pay", cron=f"0 {hour} * * *", idempotent=False, **settings)
-        site.deploy(file=[payment, hourly("receipt", after="tick")])
+        payment = hourly("tick", "pay", cron=f"0 {hour} * * *", idempotent=False, **{"required": False} | settings)
+        site.deploy(file=[payment, hourly("receipt", after="tick", required=False)])
         site.advance(6, work=True)
     return site
 

@@ -24,12 +24,12 @@ from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.limits import (
     DEFAULT_POOL_LIMIT,
+    MAX_CHAIN,
     MAX_JITTER_MS,
     MAX_TARGET_BYTES,
     MAX_WAITING,
     MAX_WINDOW_S,
 )
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
 from fencepost.runner.management.definitions.schedule import spec_of

@@ -57,9 +57,29 @@ def test_valid_files_need_no_configuration(validate, tmp_path, option):
     code, out, err = validate(text, *option, str(tmp_path / "b.toml"))
     assert (code, err) == (0, "")
     assert [re.split(" {2,}", line) for line in out.splitlines()[1:]] == [
-        ["ops/a", "2100-01-01T18:00:00Z", "2100-01-02T03:00:00+09:00", "once a day, unless excluded"],
-        ["ops/b", "after ops/a", "-", "-"],
+        [
+            "ops/a",
+            "2100-01-01T18:00:00Z",
+            "2100-01-02T03:00:00+09:00",
+            "once a day, unless excluded",
+            "yes, by default",
+        ],
+        ["ops/b", "after ops/a", "-", "-", "yes, by default"],
     ]
+
+
+@pytest.mark.parametrize(
+    ("keys", "answer"),
+    [
+        (['every = "1h"'], "no, by default"),
+        (['every = "1h"', "required = true"], "yes"),
+        (['every = "1d"', "required = false"], "no"),
+        (['after = "elsewhere"'], "depends on its upstream"),
+    ],
+)
+def test_the_last_column_says_whether_a_schedule_is_required(validate, keys, answer):
+    _, out, _ = validate(schedule("a", *keys))
+    assert re.split(" {2,}", out.splitlines()[1])[-1] == answer
 
 
 @pytest.mark.parametrize(

@@ -87,7 +87,7 @@ def test_a_shifted_time_moves_no_released_column_in_a_pipe(options, released):
 def test_validate_prints_both_times(tmp_path, day, times):
     now_ms = int(datetime(2027, 4, day, tzinfo=UTC).timestamp()) * 1000
     report, notes = validate(load_schedule_files([tmp_path / "payroll.toml"]), now_ms)
-    assert format_report(report, json=False).rstrip().endswith(times)
+    assert format_report(report, json=False).rstrip().endswith(f"{times}  yes, by default")
     assert (report.warnings, notes) == ([], [])
 
 

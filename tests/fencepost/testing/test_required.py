@@ -27,13 +27,62 @@ def flaky_task(**policy):
 
 
 @pytest.mark.parametrize(
-    ("of_task", "of_job", "ids"), [(True, None, ["a"]), (False, True, ["a"]), (True, False, []), (False, None, [])]
+    ("of_task", "of_job", "ids"),
+    [
+        (None, None, ["a"]),
+        (None, False, []),
+        (True, None, ["a"]),
+        (False, True, ["a"]),
+        (True, False, []),
+        (False, None, []),
+    ],
 )
 def test_a_job_takes_the_setting_from_its_task_unless_it_has_its_own(client, of_task, of_job, ids):
     flaky_task(required=of_task)
     job = client.submit("pay", required=of_job, **JOB)
     assert (job.wait().state, job.warnings) == ("Failed", ())
     assert [each.id for each in client.jobs(outstanding=True)] == ids
+
+
+def test_a_plain_job_that_failed_is_listed_with_its_arguments_a_month_later(client):
+    @fencepost.task("pay")
+    def pay(amount: int):
+        raise ConnectionError(amount)
+
+    client.submit("pay", args={"amount": 9}, **JOB)
+    client.advance(31 * 86_400)
+    assert [each.id for each in client.jobs(outstanding=True)] == ["a"]
+    assert client.job(**JOB).status().call.args == {"amount": 9}
+
+
+@pytest.mark.parametrize(
+    ("cron", "of_task", "count"), [("0 6 * * *", None, 1), ("0 6 * * *", False, 0), ("0 6,7 * * *", None, 0)]
+)
+def test_the_next_success_hides_a_failure_only_of_a_frequent_schedule_or_after_an_opt_out(client, cron, of_task, count):
+    paid = flaky_task(required=of_task)
+    client.put_schedule("shop/pay", task="pay", cron=cron)
+    client.advance(86_400)
+    paid.append("ok")
+    client.advance(86_400)
+    assert len(paid) > 1
+    assert len(list(client.runs(outstanding=True))) == count
+
+
+def test_a_trigger_that_is_skipped_behind_one_with_other_parameters_is_outstanding(client):
+    refunded = []
+
+    @fencepost.task("refund")
+    def refund(order: int):
+        refunded.append(order)
+
+    client.put_schedule("shop/refund", task="refund", manual=True, params={"order": {"type": "integer"}})
+    for order in (6, 7):
+        client.trigger("shop/refund", params={"order": order})
+    client.advance()
+    assert (refunded, [run.outstanding.params for run in client.runs(outstanding=True)]) == ([6], [{"order": 7}])
+    client.rerun_many(outstanding=True)
+    client.advance()
+    assert (refunded, list(client.runs(outstanding=True))) == ([6, 7], [])
 
 
 def test_the_failed_days_of_a_schedule_are_listed_oldest_first_and_rerun_together(client):
@@ -80,7 +129,7 @@ def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
 
 
 def test_the_setting_of_a_task_must_be_a_boolean():
-    with pytest.raises(TypeError, match="required must be True or False, not 'yes'"):
+    with pytest.raises(TypeError, match="required must be True, False or None, not 'yes'"):
         fencepost.task("pay", required="yes")
 
 
@@ -96,8 +145,8 @@ def test_work_takes_its_time_limit_from_its_task_unless_it_has_its_own(client, o
 
 
 def test_a_task_that_is_not_required_has_no_time_limit():
-    with pytest.raises(ValueError, match="add required=True"):
-        flaky_task(required_within="1h")
+    with pytest.raises(ValueError, match="remove it or required=False"):
+        flaky_task(required=False, required_within="1h")
 
 
 def test_a_time_limit_that_would_be_lost_is_warned_of(client, monkeypatch):

@@ -3,9 +3,9 @@
 import pytest
 
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 from tests.support import rows
 from tests.support.checkpoint import (

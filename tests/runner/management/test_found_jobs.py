@@ -36,7 +36,8 @@ async def create(shop, state):
     job = {
         "scheduled": DELAYED,
         "outstanding": JOB | {"required": True},
-        "webhook": NAME | {"webhook": {"endpoint": "bank"}},
+        "failed": JOB | {"required": False},
+        "webhook": NAME | {"webhook": {"endpoint": "bank"}, "required": False},
     }.get(state, JOB)
     await shop.apply(endpoints=[BANK])
     run_id = (await shop.reply(job))["run_id"]

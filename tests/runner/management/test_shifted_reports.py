@@ -446,7 +446,7 @@ async def test_a_backfill_is_cautioned_about_what_happened_between_the_two_times
 
 
 async def test_a_trigger_knows_of_the_failure_that_came_ahead_of_its_date():
-    desk = await Desk.declared(PREVIOUS, required=None)
+    desk = await Desk.declared(PREVIOUS, required=False)
     desk.live_until("01-23", work=False)
     desk.finish(desk.start(), succeeded=False)
     desk.live_until("01-23 12:00")

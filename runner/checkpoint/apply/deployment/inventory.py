@@ -11,10 +11,10 @@ from msgspec import UNSET
 from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.apply.deployment.former_names import names_to_look_up
 from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import schedule_lists, schedule_sources
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
 from fencepost.runner.checkpoint.tables.similar_schedules import ids_with_work

@@ -84,7 +84,7 @@ def read_records(commit: Commit, schedule: Schedule, upstream: Upstream) -> Reco
         skip=commit.cache.skip_at(schedule.schedule_id, at_ms),
         verdict=verdict,
         is_surplus=upstream.succeeded and is_surplus(commit, schedule, at_ms),
-        leads_to_required=is_held_back and (bool(schedule.spec.required) or has_required_dependant(commit, schedule)),
+        leads_to_required=is_held_back and (schedule.spec.is_required or has_required_dependant(commit, schedule)),
     )
 
 

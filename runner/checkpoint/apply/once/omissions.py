@@ -60,7 +60,7 @@ def store(commit: Commit, schedule: Schedule, omissions: Sequence[Omission]) -> 
 
 def needs_record(commit: Commit, schedule: Schedule, omission: Omission) -> bool:
     """Return whether an omitted period is required, and has no other record from which a person can run it."""
-    if not (schedule.spec.required or has_required_dependant(commit, schedule)):
+    if not (schedule.spec.is_required or has_required_dependant(commit, schedule)):
         return False
     if queries.run_or_skip_at(commit.tables, schedule.schedule_id, omission.at_ms) is not None:
         return False

@@ -26,7 +26,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
     queue = cache.queue_counts(schedule_id)
     if queue.queued or queue.concurrent >= concurrency_limit(schedule.spec) or at_ms <= queue.newest_ms:
         return None
-    if overlapping and (schedule.spec.required or schedule.once_history or has_required_dependant(commit, schedule)):
+    if overlapping and (schedule.spec.is_required or schedule.once_history or has_required_dependant(commit, schedule)):
         return None  # the general path copies the skip to dependants
     start_ms = op.starts_ms[0] if op.starts_ms else None
     placement = NewRunPlacement(skipped=None, holds_slot=not concurrent, concurrent=concurrent, start_ms=start_ms)

@@ -146,7 +146,8 @@ async def _submit(
             )
             for each in new
         )
-        for job, result in zip(new, await submit_all(voter, list(map(voter.with_quota, ops))), strict=True):
+        results = await submit_all(voter, list(map(voter.with_cluster_settings, ops)))
+        for job, result in zip(new, results, strict=True):
             job.outcome = result
     if repeats := [each for each in valid if _repeats_another_caller(each, principal)]:
         version = voter.node.status().cluster_version

@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS, identity_of
 from fencepost.runner.checkpoint.apply.deployment.upstreams import with_current_upstreams
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
@@ -227,7 +228,7 @@ class _CopyFinder:
     def _chain_of(self, name: FullName) -> list[_Link]:
         """Return a schedule and its upstreams. A broken or cyclic chain, which the state machine refuses, is empty."""
         chain: list[_Link] = []
-        while len(chain) <= queries.MAX_CHAIN and (link := self._link_named(name)):
+        while len(chain) <= MAX_CHAIN and (link := self._link_named(name)):
             chain.append(link)
             if not isinstance(link.spec.trigger, After):
                 return chain

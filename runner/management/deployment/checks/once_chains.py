@@ -8,6 +8,7 @@ from fencepost.models.once import Once
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
 from fencepost.runner.checkpoint.apply.deployment.upstreams import with_current_upstreams
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
@@ -52,7 +53,7 @@ def calendar_after_apply(context: Context, spec: ScheduleSpec) -> Calendar | Non
     """Return a definition's calendar; None if its chain is broken or invalid, which another check refuses."""
     commit = context.commit
     row = context.plan.rows.get(spec.full_name)
-    for _ in range(queries.MAX_CHAIN + 1):
+    for _ in range(MAX_CHAIN + 1):
         if not isinstance(spec.trigger, After):
             anchor_ms = planning_start(spec, row, commit.head, commit.version).anchor_ms
             now_ms = commit.now_ms if row is None else scheduled_now_ms(row, commit.now_ms)

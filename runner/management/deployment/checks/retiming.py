@@ -31,6 +31,7 @@ from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
@@ -164,10 +165,10 @@ def read_retiming(
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
     # A dependant inherits the skips of its upstream.
-    is_required = not isinstance(spec.trigger, After) and bool(spec.required or has_required_dependant(commit, row))
+    is_required = not isinstance(spec.trigger, After) and (spec.is_required or has_required_dependant(commit, row))
     guarded = read_guarded_work(commit, spec, row, plan, declared)
     chain = chain_after_apply(commit, spec, row, plan, declared)
-    is_critical = is_required or any(each.required or is_not_idempotent(each, commit.version) for each, _ in chain)
+    is_critical = is_required or any(each.is_required or is_not_idempotent(each, commit.version) for each, _ in chain)
     manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
     upstream_change = _upstream_change(spec, plan)
@@ -222,7 +223,7 @@ def _calendar_of(
     commit: Commit, name: FullName, declared: Mapping[FullName, ScheduleSpec], rows: Mapping[FullName, Schedule]
 ) -> Timing | None:
     """Return a schedule's calendar once `declared` is applied, following `after`; None if that chain is broken."""
-    for _ in range(queries.MAX_CHAIN + 1):
+    for _ in range(MAX_CHAIN + 1):
         row = rows.get(name) or queries.schedule_named(commit.tables, *name)
         if name in declared:
             spec = declared[name]

@@ -74,7 +74,7 @@ def _leads_to_required_work(op: Apply, spec: ScheduleSpec) -> bool:
     """Return whether the apply declares a required dependant of a schedule. Its stored ones were removed with it."""
     trigger = After(spec.name)
     dependants = (each for each in op.schedules if each.trigger == trigger and each.namespace == spec.namespace)
-    return any(each.required or _leads_to_required_work(op, each) for each in dependants)
+    return any(each.is_required or _leads_to_required_work(op, each) for each in dependants)
 
 
 def recheck_revivals(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:

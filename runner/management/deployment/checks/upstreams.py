@@ -2,7 +2,7 @@
 
 The edit records a skip for each upstream run that the dependant stops waiting for, up to a limit per apply. An occurrence
 without a run or beyond that limit gets none, and the new definition is not responsible for it either. That is refused for
-required work, and reported for other work.
+work that declares `required`, and reported for other work.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream
 from fencepost.runner.checkpoint.apply.deployment.waiting_work import find_dependency_edits
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, read_handover, scheduled_ms
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.apply.outstanding import following, has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
@@ -49,7 +49,12 @@ def _find_abandoned_upstreams(
 
 
 def _leads_to_required(commit: Commit, row: Schedule) -> bool:
-    return bool(row.spec.required) or has_required_dependant(commit, row)
+    return row.spec.is_required or has_required_dependant(commit, row)
+
+
+def _leads_to_declared_work(commit: Commit, row: Schedule) -> bool:
+    """Like `_leads_to_required`, but without the default, which alone refuses no definition."""
+    return bool(row.spec.required) or any(_leads_to_declared_work(commit, each) for each in following(commit, row))
 
 
 def check_frozen_upstreams(context: Context) -> Iterator[Finding]:
@@ -60,7 +65,7 @@ def check_frozen_upstreams(context: Context) -> Iterator[Finding]:
         if due_ms is None:
             continue
         name = root.spec.qualified_name
-        if _leads_to_required(commit, row):
+        if _leads_to_declared_work(commit, row):
             yield Finding(Code.FROZEN_REQUIRED_WORK, spec.qualified_name, {"upstream": name})
         elif not (row.spec.shadow or row.reached_max_runs):  # it would not have run them anyway
             caution = Caution("frozen_upstream", spec.qualified_name, name, old_time=format_timestamp(due_ms))
@@ -101,7 +106,7 @@ def check_skip_limit(context: Context) -> Iterator[Finding]:
         if not left:
             continue
         # A pause or deletion excuses what it leaves out.
-        is_required = stored.enabled and _leads_to_required(commit, stored)
+        is_required = stored.enabled and _leads_to_declared_work(commit, stored)
         code = Code.UNRECORDED_REQUIRED_WORK if is_required else Code.UNRECORDED_SKIPS
         facts = {"upstream": upstream.spec.qualified_name, "example": format_timestamp(scheduled_ms(left[0]))}
         yield Finding(code, spec.qualified_name, facts)

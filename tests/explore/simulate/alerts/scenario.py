@@ -191,7 +191,7 @@ class AlertScenario(Deployment):
         call = {"task": f"old.{task}" if is_missing else task, "timeout_ms": 10**7}
         call["args"] = {"serial": next(self._ids)}  # so that no schedule is a copy of another
         trigger = {} if "cron" in options else {"every_s": every_s}
-        settings = trigger | {"call": call, "on_unknown": "prove", "retry": {"attempts": 1}}
+        settings = trigger | {"call": call, "on_unknown": "prove", "retry": {"attempts": 1}, "required": False}
         self._definitions[work] = {"namespace": namespace, "name": name} | settings | options
         await self._apply(work)
         self.oracle.defined(work, every_s, options.get("expect_s", 0), can_start=not is_missing)
@@ -261,6 +261,7 @@ class AlertScenario(Deployment):
         self.do_behave(work, behaviour)
         namespace, task = work.split("/")
         job = {"namespace": namespace, "call": {"task": task}, "retry": {"attempts": 1}, "on_unknown": "prove"}
+        job["required"] = False
         job |= {"pool": "full", "deadline_s": DEADLINE_S} if behaviour == "expires" else {}
         job |= {"retry": {"attempts": 100, "backoff_ms": 100_000, "factor": 1}} if behaviour == "is rejected" else {}
         for job_id in [f"j{next(self._ids)}" for _ in range(number)]:

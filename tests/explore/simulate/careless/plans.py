@@ -38,6 +38,7 @@ _ACCOUNTS = ("payment", "payment", "payment", "load", "receipt")
 def draw_careless(seed):
     random = Random(f"{seed} careless")
     shape = {key: random.random() < odds for key, odds in SHAPE_ODDS.items()}
+    shape["relies_on_default"] = seed % 2 == 1
     rhythm, per = random.choice(CALENDARS)
     times = {"rhythm": rhythm, "is_interval": random.random() < 0.2} | _draw_times(random, 3)
     steps = [(0, "define", times, per, shape)]

@@ -63,6 +63,8 @@ class Release:
             "required": account in self.required,
             "retention": "1h" if self.shape["is_pruned"] else "900d",
         }
+        if account in self.required and self.shape.get("relies_on_default"):
+            del settings["required"]
         if self.shape["queues"]:
             settings["overlap"] = "queue_all"
         if self.shape["queues"] and account == next(iter(self.names)):

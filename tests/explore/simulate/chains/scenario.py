@@ -27,7 +27,7 @@ class ChainScenario(Deployment):
         return SLOTS
 
     async def _set_up(self):
-        await self._define(ROOT, cron="0 0 * * *")  # no plan lasts until midnight
+        await self._define(ROOT, cron="0 0 * * *", required=False)  # no plan lasts until midnight
         self._worker = Worker(self.cluster, self.oracle, self.note)
         self._working = asyncio.create_task(self._worker.run())
 

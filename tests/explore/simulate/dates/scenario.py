@@ -87,7 +87,7 @@ class DateScenario(Deployment):
         self.oracle.unit, self._times, self._shape = unit, times, shape
         retention = "1h" if shape["is_pruned"] else "400d"
         payment = _schedule(PAYMENT, PAYMENT, idempotent=False, required=shape["is_required"], retention=retention)
-        self._root = _schedule("load", "load", retention=retention) if shape["has_load"] else payment
+        self._root = _schedule("load", "load", required=False, retention=retention) if shape["has_load"] else payment
         self._zones.append((self._now(), ZoneInfo(times["zone"])))
         await self._apply(*[payment | {"after": "load"}] * shape["has_load"])
 

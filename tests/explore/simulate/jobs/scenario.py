@@ -242,7 +242,7 @@ def job_body(job_id, job):
     """Return the submission of a plan's job."""
     args = {"token": job["token"], "script": job["script"]}
     body = {"namespace": NAMESPACE, "id": job_id, "delay_ms": job["delay_s"] * 1000}
-    body |= {"deadline_s": job["deadline_s"], "retention_s": job["retention_s"]}
+    body |= {"deadline_s": job["deadline_s"], "retention_s": job["retention_s"], "required": False}
     if job["kind"] == "webhook":
         return body | {"webhook": {"endpoint": "shop", "body": json.dumps(args)}, "retry": {"backoff_ms": 4_000}}
     call = {"task": job["kind"], "args": args, "timeout_ms": job["timeout_s"] and job["timeout_s"] * 1000}

@@ -164,7 +164,7 @@ class Scenario:
 
     async def do_apply(self, name, definition):
         # The oracle expects every occurrence to run. Other kinds check the repeats that a retiming skips.
-        body = {"schedules": [{"namespace": NAMESPACE, "name": name, **HARMLESS, **definition}]}
+        body = {"schedules": [{"namespace": NAMESPACE, "name": name, "required": False, **HARMLESS, **definition}]}
         if reply := await self._post("apply", body, may_refuse=bool({"at", "triggers", "after"} & definition.keys())):
             self.oracle.applied(name, definition, reply["schedules"][0]["schedule_id"])
 

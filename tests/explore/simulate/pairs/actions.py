@@ -71,7 +71,7 @@ class Operator:
     @property
     def _required(self):
         """The setting for new jobs and webhooks."""
-        return self.project.as_required if SCHEDULE in self._oracle.intent.required else {}
+        return self.project.as_required if SCHEDULE in self._oracle.intent.required else {"required": False}
 
     async def _change(self, command, method, subject, **options):
         """Run a command or the equivalent method. `options` are switches, which both spell alike."""
@@ -288,7 +288,7 @@ class Operator:
     async def deploy_webhook(self):
         schedule = WEBHOOK["schedule"][0] | self._required
         if (await self._command("apply -f", self.project.write_file(WEBHOOK | {"schedule": [schedule]}))).succeeded:
-            self._oracle.ask(has_required_webhook=bool(self._required))
+            self._oracle.ask(has_required_webhook=self._required["required"])
 
     async def prune(self):
         await self._deploy(Release(None))
@@ -396,7 +396,7 @@ class Operator:
         self._jobs += 1
         settings = {each: self.project.settings(f"job:{each}") for each in (JOB, f"order-{self._jobs}")}
         jobs = {job_id: fencepost.NewJob(each.pop("task"), args=each.pop("args")) for job_id, each in settings.items()}
-        outcome = await self._call("submit_many", jobs, namespace=NAMESPACE, **settings[JOB], **self._required)
+        outcome = await self._call("submit_many", jobs, namespace=NAMESPACE, **settings[JOB] | self._required)
         submitted = outcome.error.jobs if isinstance(outcome.error, fencepost.BatchError) else outcome.value or {}
         for job_id, job in submitted.items():
             if job.created:

@@ -110,6 +110,7 @@ class Project:
         retry = {"attempts": self.attempts, "backoff": f"{BACKOFF_S}s"}
         timeout = {"run_timeout": self._timeout_s} if self._timeout_s else {}
         settings = {"task": call.task, "args": {"name": name, "version": call.version}, "retry": retry, **timeout}
+        settings["required"] = False
         if self.idempotent is not None:
             settings["idempotent"] = settings["args"]["declared"] = self.idempotent  # the argument is for the bank
         return settings

@@ -140,7 +140,9 @@ class RecoveryScenario(Deployment):
         hour, minute = timestamp(START_S + DUE_S)[11:16].split(":")
         trigger, tables = {"cron": f"{minute} {hour} * * *"}, []
         for name, options in chain.items():
-            table = {"namespace": NAMESPACE, "name": name, **trigger, "required": options["required"]}
+            table = {"namespace": NAMESPACE, "name": name, **trigger}
+            if options["once"] or not options["required"]:  # the others rely on the default
+                table["required"] = options["required"]
             table |= {"call": {"task": TASK, "args": {"name": name}}, "params": {"customer": {"default": EVERYONE}}}
             table |= {"retry": {"attempts": settings["attempts"]}}
             table |= {
@@ -162,7 +164,8 @@ class RecoveryScenario(Deployment):
     async def do_submit(self, job_id, script, is_required):
         self.do_script(job_id, script)
         body = {"namespace": NAMESPACE, "id": job_id, "call": {"task": TASK, "args": {"name": job_id}}}
-        await self._require("jobs", body | {"retry": {"attempts": 2}, "required": is_required})
+        opt_out = {} if is_required else {"required": False}
+        await self._require("jobs", body | {"retry": {"attempts": 2}} | opt_out)
         self.oracle.submitted(Work(job_id), is_required=is_required)
 
     async def do_cancel(self, number, is_wanted, kills_worker):

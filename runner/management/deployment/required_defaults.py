@@ -1,0 +1,62 @@
+"""Adds the default of `required` to an apply, for its own schedules and for the dependants that it omits."""
+
+import sqlite3
+from collections.abc import Iterator
+from functools import cache
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream, with_current_upstreams
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.management.definitions.required import is_required_by_default
+from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+
+
+def without_opt_outs(op: Apply) -> Apply:
+    """Return an apply for cluster version 11, where work that omits `required` is not required."""
+    specs = (replace(spec, required=UNSET) if spec.required is False else spec for spec in op.schedules)
+    return replace(op, schedules=tuple(specs))
+
+
+def with_required_defaults(db: sqlite3.Connection, op: Apply, plan: Deployment) -> Apply:
+    """Set `required_by_default` in each definition, and `Apply.required_defaults` for the stored schedules."""
+    new_names = plan.new_names
+    declared = {spec.full_name: spec for spec in with_current_upstreams(db, op.schedules, new_names)}
+
+    @cache
+    def find(name: FullName) -> ScheduleSpec | None:
+        if name in declared:
+            return declared[name]
+        row = queries.schedule_named(db, *name)
+        return None if row is None else follow_upstream(row.spec, new_names)
+
+    specs, changed, edited = list[ScheduleSpec](), dict[str, bool](), list[Schedule]()
+    for spec in op.schedules:
+        default = bool(is_required_by_default(declared[spec.full_name], find))
+        specs.append(replace(spec, required_by_default=default or UNSET))
+        if (row := plan.live_row(spec)) is None:
+            continue
+        if default != bool(row.spec.required_by_default):
+            changed[row.schedule_id] = default
+        # A schedule from before cluster version 12 has no stored default, although its newer dependants do.
+        if row.schedule_id in changed or row.spec.trigger != spec.trigger:
+            edited.append(row)
+    for row in _omitted_dependants(db, edited, plan):
+        default = bool(is_required_by_default(follow_upstream(row.spec, new_names), find))
+        if default != bool(row.spec.required_by_default):
+            changed[row.schedule_id] = default
+    return replace(op, schedules=tuple(specs), required_defaults=changed or UNSET)
+
+
+def _omitted_dependants(db: sqlite3.Connection, upstreams: list[Schedule], plan: Deployment) -> Iterator[Schedule]:
+    """Yield the stored schedules down the chains of these upstreams, as far as the apply does not define them."""
+    defined_ids = plan.continued_ids
+    while upstreams:
+        dependants = schedule_lists.dependants_among(db, (row.spec.full_name for row in upstreams))
+        omitted_ids = [schedule_id for schedule_id, _ in dependants.values() if schedule_id not in defined_ids]
+        upstreams = schedule_lists.by_id(db, omitted_ids)
+        yield from upstreams
