@@ -61,8 +61,8 @@ catalog: Final = Catalog()
 def _task_failing(status: StatusForm) -> Iterator[Finding]:
     by_task = _failed_jobs_by_task(status)
     for each in status.failing_tasks:
-        from_older_voter = [UnsuccessfulJobsForm(each.namespace, each.task, "failed", each.failed, each.run_id)]
-        jobs = by_task.get((each.namespace, each.task), from_older_voter)
+        unlisted = [UnsuccessfulJobsForm(each.namespace, each.task, "failed", each.failed, each.run_id)]
+        jobs = by_task.get((each.namespace, each.task), unlisted)
         # Backticks would present the job's text as a suggested command.
         error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
         causes = [ConditionKey("endpoint", each.namespace, each.task.partition(":")[2])]

@@ -339,11 +339,12 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "untracked_pods", "in_kubernetes", "restored",
         "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca", "consoles",
         "late", "unknown_required", "unpaged_namespaces", "contradicted", "unresolved_hosts", "past_timeout", "leftover_work", "failing_tasks", "retrying", "killed_processes", "failing_workers", "quotas", "notifies_conditions", "checked_at",
-        "outstanding", "outstanding_counts", "outstanding_groups",
+        "outstanding", "outstanding_counts", "outstanding_groups", "forgotten_ids",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
     linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None, "tzdata": None}
     linked |= {"behind": False, "free_bytes": None, "data_bytes": None, "reusable_bytes": None, "held_version": None}
+    linked |= {"outdated": False}
     linked |= {"slow_sync_ms": None}
     assert other["voters"][1] == linked
     owner.node.linked_disk = ""
