@@ -61,4 +61,4 @@ def _fault(random: Random, worker: str):
 
 def burst_file(namespace: str):
     schedule = {"namespace": namespace, "name": BURST, "every_s": 10**7, "on_unknown": "release"}
-    return {"schedules": [schedule | {"command": {"argv": ["work", BURST]}}]}
+    return {"schedules": [schedule | {"required": False, "command": {"argv": ["work", BURST]}}]}
