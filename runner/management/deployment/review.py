@@ -143,9 +143,10 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
     report: Report | OpResult = yield Query(partial(_check_whole_apply, request, op), is_long)
     if isinstance(report, OpResult):
         return report
+    op = report.context.op  # only its definitions have the default of `required`
     if report.context.plan.has_unlisted:
         yield from _list_all_pruned(report.context)
-        yield Query(partial(_run_apply_checks, report), is_long_check(report.context.op, request.principal.targets))
+        yield Query(partial(_run_apply_checks, report), is_long_check(op, request.principal.targets))
     # In this order, the notes do not age the comparison of calendars.
     report.add((yield from _collect_notes(report.context)))
     if refusal := (yield from _check_later_steps(report.context)):
