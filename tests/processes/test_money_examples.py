@@ -40,7 +40,7 @@ EXAMPLES = {
     "shop": Example("examples/shop.py", "charge", "log.write"),
 }
 CASES = {f"{name}.{mode}": each for name, each in EXAMPLES.items() for mode in ("plain", "async", "isolated")}
-CONTROL = "undeclared.async"
+CONTROL = "idempotent.async"
 """A task without `idempotent`. It pays twice, which shows that each fault can cause that and that the bank notices."""
 TASKS = [*CASES, CONTROL]
 WORKER_OPTIONS = ["--tasks", "money"]
@@ -70,8 +70,8 @@ def unsent_invoices():
 def mark_sent(invoice):
     sent_marker().touch()
 
-@fencepost.task("undeclared.async", retry={"attempts": 5})
-async def undeclared_async():
+@fencepost.task("idempotent.async", idempotent=True, retry={"attempts": 5})
+async def idempotent_async():
     await bank.pay()
 """
 SUBMIT = """
