@@ -77,4 +77,4 @@ def test_the_recipe_runs_one_job_per_key_and_the_last_run_sees_the_last_edit(mon
     edit(1)
     client.advance()
     assert events == ["start 1 at version 1", "start 2 at version 1", "end 2", "end 1", "start 1 at version 4", "end 1"]
-    assert client.status().outstanding == []
+    assert list(client.runs(outstanding=True)) == []
