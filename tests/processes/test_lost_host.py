@@ -103,7 +103,9 @@ def test_one_attestation_recovers_32_jobs_and_spares_the_rest_of_the_fleet(tmp_p
         assert effects(tmp_path, "started") == Counter([*lost_jobs, *other_jobs]), "nothing was retried by itself"
 
         (tmp_path / "let_go").touch()
-        reran = cluster.cli(*shlex.split(attested.stdout.rpartition(": fencepost ")[2]))
+        assert attested.stdout.count("if it was not: fencepost rerun ") == 32
+        assert "rerun --" not in attested.stdout, "no printed command repeats all this work unchecked"
+        reran = cluster.cli("rerun", "--host", "i-0lost", "--state", "Quiesced", "--may-have-run")
         assert (reran.returncode, reran.stdout.splitlines()[-1]) == (0, "queued 32 reruns"), reran.stderr
         wait_for("all jobs to succeed", lambda: {run["state"] for run in cluster.runs()} == {"Succeeded"})
         assert cluster.processes[survivor].poll() is None
