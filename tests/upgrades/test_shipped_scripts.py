@@ -123,7 +123,7 @@ def mail():
 """
 
 
-def test_bulk_reruns_and_resolutions(cluster, terminal):
+def test_bulk_reruns_and_resolutions(build, cluster, terminal):
     preview, rerun, cancel, *_ = Shipped("docs/incidents/rerun-and-cancel-in-bulk.md").commands
     *_, resolve, preview_backfill, backfill = Shipped("docs/jobs/run-work-again.md").commands[:6]
     write(terminal.folder / "shop.py", SHOP)
@@ -136,6 +136,9 @@ def test_bulk_reruns_and_resolutions(cluster, terminal):
         write(terminal.folder / "bank", "")
         for line in (preview, rerun, resolve.replace("accb96c4", mail.status().run_id)):
             terminal.run(line)
+        if build == ROOT:  # the changelog's step for a bulk rerun of undeclared work
+            assert charge.status().state == "Failed"
+            terminal.run(f"{rerun} --may-have-run")
         assert charge.wait(60).state == "Succeeded"
         assert mail.status().resolution.outcome == "done"
     assert (terminal.folder / "bank").read_text() == "charged"

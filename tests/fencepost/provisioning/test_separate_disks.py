@@ -325,5 +325,6 @@ def test_three_voters_run_after_a_stuck_grow_and_after_a_restore(home):
     assert restore(backup, cluster.dir) == 0
     assert {each.name for each in (disk / "node1.old-2").iterdir()} == used
     with running_cluster(home, made=cluster):
+        assert cluster.cli("unfreeze").returncode == 0
         assert cluster.cli("trigger", "a/pay", "--wait").returncode == 0
     assert effects.read_text() == "paid\n" * 2

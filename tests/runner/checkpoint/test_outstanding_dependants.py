@@ -13,11 +13,8 @@ async def test_a_failure_is_recorded_down_the_whole_chain():
     site = await site_with(*chain())
     failed = site.fail(site.due(1, "load"))
     (item,) = await site.items()
-    assert (item["schedule"], item["reason"], command_of(item)) == (
-        "payout",
-        "not_succeeded",
-        f"fencepost rerun {failed}",
-    )
+    assert (item["schedule"], item["reason"]) == ("payout", "not_succeeded")
+    assert command_of(item).startswith(f"fencepost rerun {failed} --as-of ")
     await site.follow(command_of(item))
     site.succeed(failed)
     assert len(await site.items()) == 1
