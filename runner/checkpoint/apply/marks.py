@@ -145,7 +145,7 @@ def _changes_under_once(commit: Commit, schedule: Schedule, at_ms: int) -> Itera
 
 
 def _changes_of_period(db: sqlite3.Connection, schedule: Schedule, span_ms: Span) -> Iterator[Change]:
-    """Yield the starts of the same work at its old or new time. Only `Feature.SERVED_PERIODS` stores such a period."""
+    """Yield the starts of the same work at its old or new time. No version before 10 stores such a period."""
     for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *span_ms, only_guarded=True):
         yield Change(revisions.of_starts(db, schedule_id, first_ms, last_ms), "same_period", schedule)
         counterpart = queries.schedule(db, schedule_id)

@@ -411,7 +411,7 @@ def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: Even
     )
     if last is None or kind != "unknown":
         return event
-    # Attempts store neither before `Feature.HOSTS` and `Feature.WORKER_PODS`.
+    # Attempts store neither before `Feature.HOSTS` and cluster version 7.
     detail = None if last.worker_pod is None else ConditionDetail("", "", worker_pod=last.worker_pod)
     return replace(event, host=last.host, detail=detail)
 

@@ -136,8 +136,6 @@ class Feature(Enum):
     """A clock rewind keeps the record of occurrences that ran early before an earlier rewind."""
     UNCERTAIN_HOLDERS = 7
     """The overlap policy applies behind an Unknown or Cancelling rerun, and triggers and attestations report queued runs."""
-    WORKER_PODS = 7
-    """An attempt records the Kubernetes pod of the worker that runs it."""
     REPAIRED_RULES = 7
     """When a notification rule gets another target or pool, its waiting notifications and open alerts follow."""
     RESOLUTIONS = 7
@@ -182,8 +180,6 @@ class Feature(Enum):
     """The stored result of an operation key names its credential, and any other must pass the access checks to get it."""
     LOCAL_TIMES = 10
     """A job can read its local time: a run's first claim stores its UTC offset, and a schedule keeps its former zones."""
-    SERVED_PERIODS = 10
-    """Under `idempotent = false`, an occurrence that a retiming adds to a period is skipped, and is outstanding."""
     CONFIRMED_OUTCOMES = 10
     """A run that ends as Cancelled or Skipped no longer counts as an unknown outcome of its schedule."""
     FOUND_JOBS = 11

@@ -36,7 +36,7 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 |   that could not be split    |                   |                      | after a resumption     | (UNSPLIT_RANGES)  |
 
 From version 9 (CHAINED_FAILURES), `inherited_skips` takes a failure as far down the chain as a success would go.
-From version 10 (SERVED_PERIODS), 3 includes a T that a retiming has added to a period; see `tables.surplus`.
+From version 10, 3 includes a T that a retiming has added to a period; see `tables.surplus`.
 From version 11 (REPLACED_UPSTREAMS), 3 does not include a T that the replacement of the upstream has left out.
 
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same

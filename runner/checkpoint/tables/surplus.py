@@ -2,7 +2,7 @@
 
 The owner counts a period's occurrences when it checks the edit, and the retimed schedule stores the result as a
 `ServedPeriod`. That also applies to its dependants, which share its times. Each schedule's own history then decides.
-No check of the cluster version is needed, because only `Feature.SERVED_PERIODS` stores such a period, and
+No check of the cluster version is needed, because no version before 10 stores such a period, and
 each period says whether it guards work that declares nothing.
 """
 
