@@ -67,14 +67,16 @@ def test_a_job_that_begins_to_follow_a_later_one_can_be_paused_for_the_day(site)
 
 
 @pytest.mark.parametrize("adviser", ["apply", "why"])
-def test_the_day_that_an_earlier_hour_leaves_out_is_backfilled_without_force(site, adviser):
+@pytest.mark.parametrize("settings", [{}, {"required": False}], ids=["default", "not required"])
+def test_the_day_that_an_earlier_hour_leaves_out_is_backfilled_without_force(site, adviser, settings):
     site.advance(29.5)
-    advice = site.deploy(file=[daily(5)])
+    advice = site.deploy(file=[daily(5, **settings)])
     assert f"no longer runs at {at(30)}, and next runs at {at(53)}" in advice
     if adviser == "why":
-        site.deploy(file=[daily(5, expect="2d")])  # which outdates the command that the apply printed
+        site.deploy(file=[daily(5, expect="2d", **settings)])  # which outdates the command that the apply printed
         advice = site.cli(f"why demo/tick --from {at(0)}")
-        assert f"was changed at {at(29.5)}" in advice
+        # Only required work has a record of the day.
+        assert (f"was changed at {at(29.5)}" if settings else "earlier_definition") in advice
     assert "--force" not in advice
     site.follow(advice, "backfill")
     assert run_until(site, 30, 53) == [6, 29, 53]
