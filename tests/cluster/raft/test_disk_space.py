@@ -6,6 +6,7 @@ import pytest
 
 from fencepost.cluster.messages import Frame, Piece
 from fencepost.cluster.raft import maintenance
+from fencepost.cluster.raft.outdated_voters import OutdatedVoters
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES
 from tests.explore.raft_faults.world import World
@@ -31,7 +32,7 @@ def commit(world, *kinds):
 
 
 @pytest.mark.parametrize(("lowest_version", "shrinks"), [(2, False), (1, True)])
-def test_the_file_shrinks_from_the_lowest_cluster_version_on(tmp_path, lowest_version, shrinks):
+def test_the_file_shrinks_from_the_lowest_cluster_version_on(tmp_path, monkeypatch, lowest_version, shrinks):
     """Below it, an old release may come back. A hold can keep a cluster at it for weeks."""
     world = start(tmp_path, version=2)
     commit(world, "fill", "fill", "fill")
@@ -39,7 +40,9 @@ def test_the_file_shrinks_from_the_lowest_cluster_version_on(tmp_path, lowest_ve
     followers = [each for each in world.live.values() if each is not world.leader()]
     voter = max(followers, key=lambda each: each.checkpoint.path.stat().st_size)  # its turn has not come yet
     voter.machine.lowest_version = lowest_version
+    monkeypatch.setattr(OutdatedVoters, "check_status", lambda *_: None)  # it keeps following, as after an upgrade
     world.run(7.0)
+    assert voter in world.live.values()
     assert voter.checkpoint.cluster_version == 1
     assert (voter.checkpoint.path.stat().st_size < 300_000) == shrinks
 
