@@ -769,7 +769,8 @@ components:
           description: the schedule's name (its id is in the binding).
           type: string
         scheduled_for:
-          description: 'value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run.'
+          description: 'value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run
+            that names no period.'
           type: string
         idempotency_key:
           description: lower-case hex sha256 of schedule_id and occurrence.

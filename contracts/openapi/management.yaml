@@ -7879,6 +7879,13 @@ components:
           description: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
           type: boolean
           default: false
+        period:
+          description: under `once`, the period whose work the run does, such as `2027-05`. Its job receives the
+            scheduled time of that period's occurrence.
+          type:
+          - string
+          - 'null'
+          default: null
     MatchForm:
       description: A run, or a Scheduled job, that matches a selection.
       type: object

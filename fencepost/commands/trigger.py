@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.declared import add_subject
-from fencepost.cli.parser import Commands
+from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
 from fencepost.commands.logs import WAIT_HELP, follow_run, sleep_for_wait
@@ -27,6 +27,8 @@ def register(commands: Commands) -> None:
     trigger.add_argument(
         "--param", action="append", metavar="NAME=VALUE", help="set a declared parameter, as NAME=VALUE; repeatable"
     )
+    description = "under `once`, do the work of this period, such as 2027-05; the job receives its scheduled time"
+    trigger.add_argument("--period", type=text_argument, help=description)
     description = "run although `once` refuses it, even if its period HAS ALREADY RUN; requires --because"
     trigger.add_argument("--force", action="store_true", help=description)
     trigger.add_argument("--wait", action="store_true", help=WAIT_HELP)
@@ -37,7 +39,7 @@ def _trigger(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.force and arguments.because in {None, "TEXT"}:  # the printed command ends in that placeholder
         raise InputError("--force needs a reason of your own, such as --because 'the first run was a test'")
     params = _parse_params(arguments.param or [])
-    body = ManualBody(name.namespace, name.name, arguments.overlap, params, arguments.force)
+    body = ManualBody(name.namespace, name.name, arguments.overlap, params, arguments.force, arguments.period)
     sleep = sleep_for_wait(arguments, shell)
     code, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body), to_stderr=arguments.wait)
     if code is not Exit.DONE:

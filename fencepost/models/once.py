@@ -19,8 +19,16 @@ PERIOD_POSSIBLY_HELD: Final = "period_possibly_held"
 PERIOD_WITHOUT_OCCURRENCE: Final = "period_without_occurrence"
 EARLIER_PERIOD_OPEN: Final = "earlier_period_open"
 LATER_PERIOD_RAN: Final = "later_period_ran"
+PERIOD_OUT_OF_RANGE: Final = "period_out_of_range"
 TRIGGER_REFUSALS: Final = frozenset(
-    {PERIOD_HELD, PERIOD_POSSIBLY_HELD, PERIOD_WITHOUT_OCCURRENCE, EARLIER_PERIOD_OPEN, LATER_PERIOD_RAN}
+    {
+        PERIOD_HELD,
+        PERIOD_POSSIBLY_HELD,
+        PERIOD_WITHOUT_OCCURRENCE,
+        EARLIER_PERIOD_OPEN,
+        LATER_PERIOD_RAN,
+        PERIOD_OUT_OF_RANGE,
+    }
 )
 """The codes with which `once` refuses a trigger. A backfill omits an occurrence with one of the first two."""
 

@@ -1,7 +1,8 @@
 """The periods of `once`, as responses describe them."""
 
+import re
 from datetime import date
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -9,17 +10,42 @@ from fencepost.models.once import Per
 
 PeriodState: TypeAlias = Literal["done", "outstanding", "open", "held", "possibly_held"]
 
+_WEEK_OF: Final = "the week of "
+_PERIOD: Final = re.compile(
+    r"(?P<year>(?:19[7-9]|2\d\d)\d)(?:-Q(?P<quarter>[1-4])|-(?P<month>\d\d)(?:-(?P<day>\d\d))?)?"
+)
+
 
 def period_label(per: Per, first: date) -> str:
     """Name the period that begins on a date, as in `2026-01-05`, `2026-01` or `2026-Q1`."""
     labels = {
         "day": first.isoformat(),
-        "week": f"the week of {first.isoformat()}",
+        "week": _WEEK_OF + first.isoformat(),
         "month": f"{first.year}-{first.month:02}",
         "quarter": f"{first.year}-Q{(first.month + 2) // 3}",
         "year": str(first.year),
     }
     return labels[per]
+
+
+def period_argument(per: Per, first: date) -> str:
+    """Name a period in one word, for `--period`. A week is named by its Monday."""
+    return period_label(per, first).removeprefix(_WEEK_OF)
+
+
+def parse_period(per: Per, text: str) -> date | None:
+    """Return the first date of the period that `period_label` or `period_argument` names so; None for other text."""
+    match = _PERIOD.fullmatch(text.removeprefix(_WEEK_OF) if per == "week" else text)
+    if match is None:
+        return None
+    month = int(match["quarter"]) * 3 - 2 if match["quarter"] else int(match["month"] or 1)
+    try:
+        first = date(int(match["year"]), month, int(match["day"] or 1))
+    except ValueError:
+        return None
+    if per == "week" and first.weekday() != 0:
+        return None
+    return first if period_argument(per, first) == match[0] else None
 
 
 class PeriodForm(Struct, frozen=True, kw_only=True):

@@ -271,11 +271,14 @@ class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
         overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
         params: values of the schedule's parameters; integers and booleans may be given as strings.
         force: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
+        period: under `once`, the period whose work the run does, such as `2027-05`. Its job receives the scheduled time
+            of that period's occurrence.
     """
 
     overlap: Literal["allow"] | None = None
     params: ParamValues = field(default_factory=dict)
     force: bool = False
+    period: str | None = None
 
 
 class Triggered(Decided):

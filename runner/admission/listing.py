@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.apply.freeze import current_rollback
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, history_of
 from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
+from fencepost.runner.checkpoint.states.once import named_ms
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
@@ -233,7 +234,7 @@ def build_claim(
     """Build the message that assigns an attempt to its worker, with its target; None if that is corrupt."""
     run = memory.run(db, attempt.run_id)
     assert run is not None, "an attempt without its run"
-    at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
+    at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else named_ms(run) or run.triggered_ms
     assert at_ms is not None, f"run {run.run_id} is neither planned nor triggered"
     if (target := target or _derived_target(db, run, attempt)) is None:
         return None

@@ -3,13 +3,16 @@
 Release 0.11.0 runs them too, so they use only what it had.
 """
 
+from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.schedule_spec import Retry
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.jobs import submit
 from tests.upgrades.scenario_steps import launch, pending_run
 
+DAY_MS = 86_400_000
 WEEK_S = 7 * 86_400
 
 
@@ -41,7 +44,17 @@ def id_of_a_removed_job_is_submitted_again():
     submit(driver, retention_s=WEEK_S)
 
 
+def once_is_removed_after_manual_runs_on_two_days():
+    driver = owned_checkpoint(spec(once=Once("pay", "day")))
+    for _ in range(2):
+        driver.now_ms += DAY_MS
+        run_id = driver.do(Trigger(driver.operation(), "demo", "tick")).detail["run_id"]
+        driver.finish(run_id, launch(driver, run_id))
+    driver.apply(spec())
+
+
 SCENARIOS = {
+    once_is_removed_after_manual_runs_on_two_days: [()],
     cut_off_of_undeclared_work: [()],
     shutdown_of_idempotent_work: [()],
     id_of_a_removed_job_is_submitted_again: [()],

@@ -48,7 +48,8 @@ class Claim(Struct, frozen=True):
 
     Attributes:
         schedule: the schedule's name (its id is in the binding).
-        scheduled_for: value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run.
+        scheduled_for: value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run
+            that names no period.
         idempotency_key: lower-case hex sha256 of schedule_id and occurrence.
         not_before_ms: earliest time of a permit.
         endpoint: destination of a webhook or remote job; None for other work.

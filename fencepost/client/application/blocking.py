@@ -322,6 +322,7 @@ class Client(BaseClient[ConnectionPool]):
         self,
         schedule: str,
         *,
+        period: str | None = None,
         params: Mapping[str, str | int | bool] | None = None,
         allow_overlap: bool = False,
         force: bool = False,
@@ -333,12 +334,20 @@ class Client(BaseClient[ConnectionPool]):
         The result has `queued_behind` if the run waits for an earlier one, as it does during a backfill or rerun.
 
         Args:
+            period: under `once`, the period whose work the run does, such as `"2027-05"`. Its job receives the scheduled
+                time of that period's occurrence.
             force: run although the schedule's `once` refuses it, even if its period has already run.
             because: the reason, for the audit log. `force` requires it.
         """
         return self._run(
             self._operations.trigger(
-                schedule, params=params, allow_overlap=allow_overlap, force=force, because=because, key=key
+                schedule,
+                period=period,
+                params=params,
+                allow_overlap=allow_overlap,
+                force=force,
+                because=because,
+                key=key,
             )
         )
 

@@ -334,6 +334,7 @@ class Operations:
         self,
         schedule: str,
         *,
+        period: str | None = None,
         params: Mapping[str, str | int | bool] | None = None,
         allow_overlap: bool = False,
         force: bool = False,
@@ -344,7 +345,7 @@ class Operations:
         if force and not because:
             raise ValueError("force needs a reason for the audit log, such as because='the first run was a test'")
         values = dict(sorted((params or {}).items()))
-        body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values, force)
+        body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values, force, period)
         return self.retrier.change(TRIGGER_SCHEDULE.call(body).with_query(because=because), key)
 
     def cancel(self, run_id: str, *, key: str | None = None) -> Steps[RunMoved]:

@@ -49,7 +49,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Replanned, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.states.once import with_force, with_replaced_time
+from fencepost.runner.checkpoint.states.once import with_force, with_named_time, with_replaced_time
 from fencepost.runner.checkpoint.tables import coverage, payloads, predecessors, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -287,6 +287,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     """
     if op.checked_until_ms is not msgspec.UNSET and commit.now_ms > op.checked_until_ms:
         return OpResult("refused", "stale_plan")  # it would run a period that nothing has checked
+    if op.occurrence and op.occurrence.schedule_revision != schedule.definition_revision:
+        return OpResult("refused", "stale_plan")  # the period may have another time now, or `once` may be gone
     key = op.operation.key
     used = "SELECT run_id FROM runs WHERE schedule_id = ? AND trigger_id = ?"
     if commit.tables.execute(used, (schedule.schedule_id, key)).fetchone() is not None:
@@ -307,6 +309,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
         backlog=decision.backlog,
     )
     run = manual_run(commit, schedule, key, placement)
+    if op.occurrence and schedule.spec.once:
+        run = with_named_time(run, schedule.spec.once, op.occurrence.at_ms, op.occurrence.utc_offset_s)
     holder = blocking_run(commit, schedule.schedule_id) if decision.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
     # A run with other parameters, such as a test, replaces nothing.

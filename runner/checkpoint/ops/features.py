@@ -200,6 +200,8 @@ class Feature(Enum):
     """An attempt that was interrupted because its background processes were killed is not retried, even if idempotent."""
     NOT_IDEMPOTENT_BY_DEFAULT = 12
     """Work that does not declare `idempotent` is interrupted when it is cut off, and a retiming does not repeat it."""
+    NAMED_PERIODS = 12
+    """Under `once`, a trigger or a resolution can name its period, which may be the next one."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
     REQUIRED_BY_DEFAULT = 12

@@ -219,6 +219,19 @@ class EnableEndpoint(Struct, frozen=True, tag="enable_endpoint"):
     name: str
 
 
+class NamedOccurrence(Struct, frozen=True):
+    """The occurrence of the period that a trigger names. Only the calendar can tell.
+
+    Attributes:
+        at_ms: its scheduled time, which the job receives.
+        schedule_revision: the definition that the owner read; refused if it has changed.
+    """
+
+    at_ms: int
+    utc_offset_s: int
+    schedule_revision: int
+
+
 class Trigger(Struct, frozen=True, tag="trigger"):
     """Create a manual run now, whose trigger id is the operation key.
 
@@ -228,6 +241,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
         force: the run launches even if its period of `once` is held.
         checked_until_ms: the end of the local date whose period the owner has checked. It is refused after that.
         replaces_ms: the time of that period's occurrence, if it has neither a run nor a skip yet.
+        occurrence: set if the request names its period, which need not be the current one.
     """
 
     operation: Operation
@@ -238,6 +252,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
     force: bool | UnsetType = UNSET
     checked_until_ms: int | UnsetType = UNSET
     replaces_ms: int | UnsetType = UNSET
+    occurrence: NamedOccurrence | UnsetType = UNSET
 
 
 class Unplanned(Struct, frozen=True):

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.local_dates import Dates, period_dates
+from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.target_fields import work_of
 from fencepost.worker.protocol import Target
 
@@ -61,6 +61,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
         is_final: a success has settled it, which no later change of the holder takes back.
         replaces_ms: see `Trigger`. The run's permit copies it to its records.
+        named_ms: for a manual run of a named period, the scheduled time that its job receives.
     """
 
     day: date
@@ -75,6 +76,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
     held_by: str | None = None
     is_final: bool = False
     replaces_ms: int | None = None
+    named_ms: int | None = None
 
     @property
     def once(self) -> Once:
@@ -105,10 +107,13 @@ class History(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         since_ms: when `once` was last added, changed or removed.
+        replaced: the latest such period.
+        earlier: the others that are not over. A person can pay both the current period and the next.
     """
 
     since_ms: int
     replaced: Replaced | None = None
+    earlier: tuple[Replaced, ...] = ()
 
 
 class PeriodRecord(Struct, frozen=True, gc=False):
@@ -227,6 +232,18 @@ def history_of(schedule: Schedule) -> History | None:
     return None if schedule.once_history is None else _decode_history(schedule.once_history)
 
 
+def replaced_periods(schedule: Schedule) -> tuple[Replaced, ...]:
+    """Return the periods that a former `once` still guards, latest first."""
+    history = history_of(schedule)
+    return () if history is None or history.replaced is None else (history.replaced, *history.earlier)
+
+
+def named_ms(run: Run) -> int | None:
+    """Return the scheduled time that a manual run of a named period receives; None for any other run."""
+    stamp = stamp_of(run)
+    return None if stamp is None else stamp.named_ms
+
+
 def encode(value: Stamp | History) -> str:
     return _encoder.encode(value).decode()
 
@@ -245,6 +262,12 @@ def with_replaced_time(run: Run, at_ms: int) -> Run:
     """Return a manual run that replaces an unrecorded occurrence. A run without `once` is returned as it is."""
     stamp = stamp_of(run)
     return run if stamp is None else with_stamp(run, replace(stamp, replaces_ms=at_ms))
+
+
+def with_named_time(run: Run, once: Once, at_ms: int, utc_offset_s: int) -> Run:
+    """Return a new manual run with the time of a named period's occurrence. No later edit can change its local date."""
+    stamp = Stamp(local_date(at_ms, utc_offset_s), (once,), created_under=once, named_ms=at_ms)
+    return with_stamp(replace(run, utc_offset_s=utc_offset_s), stamp)
 
 
 def with_check(stamp: Stamp, once: Once) -> Stamp:

@@ -7,6 +7,7 @@ from typing import Final
 
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
 from fencepost.runner.calendar.periods import Unit, local_date, period_of, unit_of
+from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.local_dates import period_dates
@@ -38,7 +39,7 @@ class LocalTime:
 
 
 class ManualPeriod:
-    """The period in which a manual run was triggered.
+    """The period in which a manual run was triggered, or the one that it names.
 
     Attributes:
         root: the schedule whose calendar gives `schedule` its times.
@@ -77,12 +78,11 @@ class ManualPeriod:
         return UTC if self.timing is None else self.timing.zone
 
     def time_of_run(self, run: Run) -> LocalTime:
-        at_ms = run.created_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
-        return LocalTime(at_ms, run_offset_s(self._db, self.schedule, run))
+        return LocalTime(due_ms(run), run_offset_s(self._db, self.schedule, run))
 
-    def time_of_occurrence(self, due_ms: int) -> LocalTime:
+    def time_of_occurrence(self, at_ms: int) -> LocalTime:
         """Return the time of an occurrence that has no run."""
-        return LocalTime(due_ms, occurrence_offset_s(self._db, self.schedule, due_ms))
+        return LocalTime(at_ms, occurrence_offset_s(self._db, self.schedule, at_ms))
 
     def contains(self, time: LocalTime) -> bool:
         return period_of(self.unit, time.at_ms, time.offset_s) == self.period

@@ -14,18 +14,19 @@ from fencepost.models.once import (
     EARLIER_PERIOD_OPEN,
     LATER_PERIOD_RAN,
     PERIOD_HELD,
+    PERIOD_OUT_OF_RANGE,
     PERIOD_POSSIBLY_HELD,
     PERIOD_WITHOUT_OCCURRENCE,
     Once,
 )
-from fencepost.models.periods import period_label
+from fencepost.models.periods import period_argument, period_label
 from fencepost.runner.calendar import next_run, occurrences
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
-from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord
+from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, named_ms
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, outstanding, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -54,22 +55,31 @@ class Objection(NamedTuple):
 
 
 class TriggerPeriod:
-    """The period of a manual run that is triggered at a time.
+    """The period of a manual run that is triggered at a time, or the period that a request names.
 
     Attributes:
+        day: the local date of that time, or the given date of the named period.
         root: the schedule whose calendar gives `schedule` its times.
     """
 
-    def __init__(self, commit: Commit, schedule: Schedule, once: Once, at_ms: int) -> None:
+    def __init__(self, commit: Commit, schedule: Schedule, once: Once, at_ms: int, named: date | None = None) -> None:
         self.commit = commit
         self.schedule = schedule
         self.once = once
         self.root = coverage.root_of(commit.tables, schedule)
         self._timing = read_timing(self.root)
         self._offset_s = manual_offset_s(commit.tables, schedule, at_ms) or 0
-        self.day = local_date(at_ms, self._offset_s)
+        self._at_ms = at_ms
+        self.is_named = named is not None
+        self.day = named or local_date(at_ms, self._offset_s)
         self.dates = period_dates(once.per, self.day)
         self.name = period_label(once.per, self.dates.first)
+        self.argument = period_argument(once.per, self.dates.first)
+
+    @property
+    def current(self) -> "TriggerPeriod":
+        """The period that a plain trigger would take."""
+        return TriggerPeriod(self.commit, self.schedule, self.once, self._at_ms)
 
     @property
     def day_ends_ms(self) -> int:
@@ -114,6 +124,31 @@ class TriggerPeriod:
                 return at_ms
         return None
 
+    def occurrence_ms(self) -> int | None:
+        """Return the time of the occurrence that a manual run replaces."""
+        return self.recorded_time_ms() or self.calendar_time_ms()
+
+    def offset_at_s(self, at_ms: int) -> int:
+        """Return the UTC offset that the job of the occurrence at a time has received, or would receive."""
+        db = self.commit.tables
+        record = queries.run_or_skip_at(db, self.schedule.schedule_id, at_ms)
+        if isinstance(record, Run):
+            return run_offset_s(db, self.schedule, record) or 0
+        return occurrence_offset_s(db, self.schedule, at_ms) or 0
+
+    def is_still_to_come(self) -> bool:
+        """Return whether the period's occurrence has yet to fall due, which `shift` can delay beyond its period."""
+        at_ms = self.calendar_time_ms()
+        return at_ms is not None and at_ms > due_times.past_until_ms(self.root, self.commit.now_ms)
+
+    def next_period_start(self) -> date | None:
+        """Return the first date of the next period that has an occurrence."""
+        if self._timing is None:
+            return None
+        midnight = datetime.combine(self.dates.last + timedelta(days=1), time(), self._timing.zone)
+        found = next_run(self._timing, int(midnight.timestamp()) * 1_000 - 1)
+        return None if found is None else period_dates(self.once.per, self.date_of_time(found.at_ms)).first
+
     def unrecorded_time_ms(self) -> int | None:
         """Return the period's time if it has no record yet, although dependants or `max_runs` need one.
 
@@ -141,6 +176,8 @@ def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Ite
     """
     newest = period_records.newest(period.commit.tables, period.schedule.spec.namespace, period.once.id, MAX_EXAMINED)
     holding = period.holding() if besides is None else period.holding().without(besides)
+    if period.is_named:  # the caller has said which period is meant, so the others do not matter
+        return filter(None, (_check_holder(period, holding), _check_possible_hold(period, holding)))
     # A person who triggers after a failure means that work, so an earlier period comes before the calendar.
     checks: tuple[Callable[[], Objection | None], ...] = (
         lambda: _check_holder(period, holding),
@@ -151,6 +188,43 @@ def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Ite
         lambda: _check_later(period, newest),
     )
     return filter(None, (check() for check in checks))
+
+
+def check_named_occurrence(period: TriggerPeriod) -> Objection | None:
+    """Return why a named period has no occurrence for a manual run to replace. `force` cannot override that."""
+    at_ms = period.occurrence_ms()
+    if at_ms is None or _is_beyond_max_runs(period, at_ms):
+        problem = f"the schedule has no occurrence in {period.name}{'' if at_ms is None else ', beyond max_runs'}"
+        return Objection(
+            PERIOD_WITHOUT_OCCURRENCE, problem, f"see `fencepost next {period.schedule.spec.qualified_name}`"
+        )
+    if period.dates.first >= period.current.dates.first or period.is_still_to_come():
+        return None
+    return Objection(PERIOD_OUT_OF_RANGE, f"{period.name} is over", _advise_on_past(period, at_ms))
+
+
+def _is_beyond_max_runs(period: TriggerPeriod, at_ms: int) -> bool:
+    """Return whether the occurrences before a time that has no record will use up the remaining runs."""
+    limited = [each for each in (period.schedule, period.root) if each.spec.max_runs is not None]
+    if not limited or period.recorded_time_ms() is not None or period.calendar_time_ms() is None:
+        return False
+    remaining = min((each.spec.max_runs or 0) - each.planned_runs for each in limited)
+    earlier = takewhile(lambda each: each.at_ms < at_ms, islice(due_times.unplanned_runs(period.root), MAX_EXAMINED))
+    return sum(1 for _ in earlier) >= remaining
+
+
+def _advise_on_past(period: TriggerPeriod, at_ms: int) -> str:
+    """Return the rerun or backfill of a period that is over, unless something holds it that needs neither."""
+    commit, schedule = period.commit, period.schedule
+    if (held := _check_holder(period, period.holding())) is not None:
+        return f"{held.problem}; {held.fix}"
+    record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
+    if isinstance(record, Run):
+        return _advise_on_work(period, record)
+    if (awaited := coverage.awaited_run(commit.tables, schedule, at_ms)) is not None:
+        return f"it waits for its upstream; see `fencepost show {awaited.run_id}`"
+    action = backfill_action(commit.tables, schedule, at_ms, at_ms, include_skipped=record is not None)
+    return offer(commit, action).advise_in_clause("to do that work")
 
 
 def _check_holder(period: TriggerPeriod, holding: Holding) -> Objection | None:
@@ -181,7 +255,8 @@ def _advise_on_holder(period: TriggerPeriod, holder: PeriodRecord, *, is_match: 
 
 
 def _advise_force(period: TriggerPeriod, caution: str) -> str:
-    command = f"fencepost trigger {period.schedule.spec.qualified_name} --force --because TEXT"
+    named = f" --period {period.argument}" if period.is_named else ""
+    command = f"fencepost trigger {period.schedule.spec.qualified_name}{named} --force --because TEXT"
     return f"{caution}, and only if it was not done, run `{command}`"
 
 
@@ -285,11 +360,17 @@ def _check_later(period: TriggerPeriod, newest: list[PeriodRecord]) -> Objection
     later = next((each for each in newest if each.role == "launched" and each.first_day > last_day), None)
     if later is None:
         return None
+    later_run = holder_run(period.commit, later)
+    is_paid_ahead = later_run is not None and named_ms(later_run) is not None
+    if is_paid_ahead and period.is_still_to_come():
+        return None
     problem = (
         f"a manual run has the local date {period.day}, but run {later.run_id} has already run for {later.first_day}"
     )
     due_ms = period.recorded_time_ms()
-    if due_ms is None and period.root.is_shifted and later.is_scheduled and later.at_ms > period.commit.now_ms:
+    if is_paid_ahead:
+        fix = f"if you mean {period.name}, run `fencepost trigger {period.schedule.spec.qualified_name} --period {period.argument}`"
+    elif due_ms is None and period.root.is_shifted and later.is_scheduled and later.at_ms > period.commit.now_ms:
         fix = f"`shift` ran it ahead of that date; {_MANUAL}"
     elif due_ms is None:  # nothing shows that the period was ever due
         fix = f"check the schedule's time zone and the clock, and see `fencepost next {period.schedule.spec.qualified_name}`"

@@ -25,7 +25,7 @@ def describe_replacement(commit: Commit, run: Run) -> Replacement:
     stamp, schedule = stamp_of(run), commit.cache.schedule_of(run)
     if stamp is None or not schedule.spec.once or run.state is RunState.SKIPPED:
         return Replacement()
-    period = TriggerPeriod(commit, schedule, stamp.once, run.created_ms)
+    period = TriggerPeriod(commit, schedule, stamp.once, run.created_ms, named=stamp.day if stamp.named_ms else None)
     is_forced = stamp.force is not None
     warnings = [f"forced, although {each.problem}" for each in find_objections(period, besides=run) if is_forced]
     rival = _find_waiting_rival(period, run)
@@ -33,7 +33,7 @@ def describe_replacement(commit: Commit, run: Run) -> Replacement:
         outcome = "both may run" if is_forced else "only the first of the two to start will run"
         warnings.append(f"run {rival.run_id} also waits to do the work of {period.name}, so {outcome}")
 
-    due_ms = period.recorded_time_ms() or period.calendar_time_ms()
+    due_ms = period.occurrence_ms()
     holding = period.holding().without(run)
     if due_ms is None or _has_had_its_run(period, holding):
         return Replacement(None, tuple(warnings))

@@ -8,11 +8,18 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.schedules import ManualBody
-from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import NamedOccurrence, Trigger
+from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.trigger_period import TriggerPeriod, find_objections
+from fencepost.runner.management.advice.trigger_period import (
+    Objection,
+    TriggerPeriod,
+    check_named_occurrence,
+    find_objections,
+)
+from fencepost.runner.management.api.named_period import check_not_too_far, read_period
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read
 from fencepost.runner.management.api.stored_results import scope_refusal
@@ -21,6 +28,8 @@ from fencepost.runner.management.forms.advice import Advice
 
 def parse(body: ManualBody, principal: Principal) -> DeferredChange:
     op = Trigger(UNSENT, body.namespace, body.name, body.overlap == "allow", body.params or UNSET)
+    if body.period is not None:
+        return _parse_named(replace(op, force=body.force or UNSET), body.period, principal)
 
     def query(db: sqlite3.Connection) -> Change | Read:
         schedule = queries.schedule_named(db, body.namespace, body.name)
@@ -32,6 +41,41 @@ def parse(body: ManualBody, principal: Principal) -> DeferredChange:
     return DeferredChange(query, retry=lambda _: _change(op))
 
 
+def _parse_named(op: Trigger, text: str, principal: Principal) -> DeferredChange:
+    # The state machine refuses this if it has no better refusal, so it can never run the current period instead.
+    unchecked = _change(replace(op, checked_until_ms=0))
+
+    def check(db: sqlite3.Connection, commit: Commit) -> Change:
+        schedule = queries.schedule_named(db, op.namespace, op.name)
+        if schedule is None or _is_refused_anyway(commit, schedule, op, principal):
+            return unchecked
+        return _change(_with_named_period(op, read_period(commit, schedule, text)))
+
+    return DeferredChange(lambda _: Read(check, needs_commit=True), retry=lambda _: unchecked)
+
+
+def _with_named_period(op: Trigger, period: TriggerPeriod) -> Trigger:
+    """Return the operation that runs a named period, or raise the first objection to it."""
+    check_not_too_far(period)
+    _refuse(check_named_occurrence(period))
+    if not op.force:
+        _refuse(next(find_objections(period), None))
+    at_ms = period.occurrence_ms()
+    assert at_ms is not None, "it was checked a moment ago"
+    occurrence = NamedOccurrence(at_ms, period.offset_at_s(at_ms), period.schedule.definition_revision)
+    return replace(op, occurrence=occurrence, replaces_ms=period.unrecorded_time_ms() or UNSET)
+
+
+def _refuse(objection: Objection | None) -> None:
+    if objection is not None:
+        raise refusal_problem(objection.code, advice=Advice(f"{objection.problem}; {objection.fix}"))
+
+
+def _is_refused_anyway(commit: Commit, schedule: Schedule, op: Trigger, principal: Principal) -> bool:
+    is_stopped = schedule.deleted_ms is not None or schedule.is_held or commit.head.frozen
+    return is_stopped or scope_refusal(commit, principal, op) is not None
+
+
 def _change(op: Trigger) -> Change:
     return Change(lambda operation, _: replace(op, operation=operation))
 
@@ -41,8 +85,7 @@ def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, com
     schedule = queries.schedule_named(db, op.namespace, op.name)
     if schedule is None or not schedule.spec.once:
         return _change(op)
-    is_stopped = schedule.deleted_ms is not None or schedule.is_held or commit.head.frozen
-    if is_stopped or scope_refusal(commit, principal, op) is not None:
+    if _is_refused_anyway(commit, schedule, op, principal):
         # The state machine has the better refusal. If that has ended by then, the run must not pass unchecked.
         return _change(op if op.force else replace(op, checked_until_ms=0))
     period = TriggerPeriod(commit, schedule, schedule.spec.once, commit.now_ms)
@@ -50,6 +93,5 @@ def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, com
         op = replace(op, replaces_ms=due_ms)
     if op.force:
         return _change(op)
-    if (objection := next(find_objections(period), None)) is not None:
-        raise refusal_problem(objection.code, advice=Advice(f"{objection.problem}; {objection.fix}"))
+    _refuse(next(find_objections(period), None))
     return _change(replace(op, checked_until_ms=period.day_ends_ms))

@@ -303,7 +303,7 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
         with suppress(BadExpression):  # the stored zone is not installed any more, and this apply may be the repair
             if once_repeats.is_more_frequent(edit):
                 report.more_frequent.append(edit.spec.qualified_name)
-                edit = dataclasses.replace(edit, replaced=None)
+                edit = dataclasses.replace(edit, replaced=())
             own = list(once_repeats.silence_done_periods(edit, own))
             own = [once_repeats.review_freed_gap(edit, each) for each in own]
             own += once_repeats.check_freed_period(edit, tuple(own))

@@ -7,13 +7,14 @@ from msgspec import UNSET
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
+from fencepost.runner.checkpoint.states.once import named_ms
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.resolutions import resolution_form
 
 
 def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint, *, held: bool = False) -> DeliveryForm:
     """Build a webhook delivery's list entry, with its last response, next attempt and deadline."""
-    at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
+    at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else named_ms(run) or run.triggered_ms
     ended = [each for each in attempts if each.ended_ms is not None]
     return DeliveryForm(
         namespace=run.namespace,

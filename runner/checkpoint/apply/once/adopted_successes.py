@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables import period_records
 from fencepost.runner.checkpoint.tables.transaction import ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date
 
-# The first column is `states.once.ref_of`, and the second is `local_days.due_ms`.
+# The first column is `states.once.ref_of`, and the second is `PeriodRecord.at_ms`.
 _NEWEST: Final = """
     SELECT run_id || '/' || IFNULL(created_revision, 0), IFNULL(scheduled_for_ms, created_ms),
         scheduled_for_ms IS NOT NULL, utc_offset_s, once

@@ -118,8 +118,7 @@ def _accounts_for_period(record: Run | SkipRange) -> bool:
 
 def _has_manual_success(commit: Commit, dependant: Schedule, period: Dates) -> bool:
     defaults = {name: param.default for name, param in (dependant.spec.params or {}).items()}
-    since_ms, _ = times_in_any_zone(period)
-    for summary in nearby_runs.manual(commit.tables, dependant.schedule_id, since_ms):
+    for summary in nearby_runs.manual(commit.tables, dependant.schedule_id, 0):  # it may precede a period that it names
         run = commit.cache.run(summary.run_id) if summary.is_success else None
         if run is None or (trigger_values(commit.tables, run) or {}) != defaults:
             continue

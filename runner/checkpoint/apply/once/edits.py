@@ -101,6 +101,6 @@ def _new_history(commit: Commit, edit: Edit, more_frequent: Collection[str]) -> 
     earlier = rules.history_of(stored)
     since_ms = commit.now_ms if earlier is None or stored.spec.once != edit.spec.once else earlier.since_ms
     # One manual run does not stand for the several occurrences that its period has now.
-    replaced = None if edit.spec.qualified_name in more_frequent else replaced_after_edit(commit, stored, edit.spec)
-    history = History(since_ms, replaced)
+    replaced = [] if edit.spec.qualified_name in more_frequent else replaced_after_edit(commit, stored, edit.spec)
+    history = History(since_ms, next(iter(replaced), None), tuple(replaced[1:]))
     return None if history == earlier else rules.encode(history)

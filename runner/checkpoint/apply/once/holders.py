@@ -36,14 +36,13 @@ def new_stamp(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool
 
 def _former_once(schedule: Schedule, day: date, *, is_guess: bool) -> Once | None:
     """Return the `once` under which a manual run replaced the occurrence of a date, if that has been edited since."""
-    history = rules.history_of(schedule)
-    replaced = None if history is None else history.replaced
-    if replaced is None:
-        return None
     # A guess may be a day off. The permit then checks the period of the date that the job receives.
     margin = timedelta(days=1 if is_guess else 0)
-    first, last = replaced.period
-    return replaced.once if first - day <= margin and day - last <= margin else None
+    for replaced in rules.replaced_periods(schedule):
+        first, last = replaced.period
+        if first - day <= margin and day - last <= margin:
+            return replaced.once
+    return None
 
 
 def current_stamp(commit: Commit, run: Run) -> Stamp | None:

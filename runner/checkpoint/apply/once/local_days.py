@@ -13,6 +13,7 @@ from msgspec import json
 
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RETIMED, coverage_of
+from fencepost.runner.checkpoint.states.once import named_ms
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
 from fencepost.runner.checkpoint.tables import coverage, events, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -38,7 +39,9 @@ class _Pin(NamedTuple):
 
 def due_ms(run: Run) -> int:
     """Return the time whose local date a run's job receives."""
-    return run.created_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
+    if run.scheduled_for_ms is not None:
+        return run.scheduled_for_ms
+    return named_ms(run) or run.created_ms
 
 
 def day_of_run(commit: Commit, run: Run) -> LocalDay:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once.holders import current_stamp, is_under_once, work_of_occurrence, work_of_run
-from fencepost.runner.checkpoint.apply.once.local_days import day_at, due_ms
+from fencepost.runner.checkpoint.apply.once.local_days import day_at
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Attempt, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
@@ -63,7 +63,7 @@ def _update_result(commit: Commit, run: Run, stamp: Stamp) -> None:
 def put_records(commit: Commit, run: Run, stamp: Stamp, role: Role | None) -> Run:
     """Replace a run's records by those of a role, and return it with its new stamp."""
     if stamp.role in {"decided", "skipped"}:
-        period_records.delete_of_run(commit.cache.db, run.schedule_id, due_ms(run), rules.ref_of(run))
+        period_records.delete_of_run(commit.cache.db, run.schedule_id, _recorded_ms(run), rules.ref_of(run))
     if stamp.role == "skipped" != role and run.outstanding_revision is None and run.retained_from_ms == KEPT:
         run = replace(run, retained_from_ms=commit.now_ms)  # it was kept only while it waited for its holder
     stamp = replace(stamp, role=role)
@@ -86,7 +86,7 @@ def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None)
         first_day, last_day = period_records.stored_days(period_dates(once.per, stamp.day))
     else:
         first_day = last_day = stamp.day.isoformat()
-    at_ms = due_ms(run)
+    at_ms = _recorded_ms(run)
     replaces_ms = stamp.replaces_ms if role == "launched" else None
     return PeriodRecord(
         namespace=run.namespace,
@@ -105,6 +105,10 @@ def _record_of(run: Run, stamp: Stamp, once: Once, role: Role, work: str | None)
         replaces_ms=replaces_ms,
         check_ms=replaces_ms,
     )
+
+
+def _recorded_ms(run: Run) -> int:
+    return run.created_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
 
 
 def note_change(commit: Commit, run: Run, stamp: Stamp) -> None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.once import Replaced
@@ -19,23 +20,27 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 _ANY_ZONE: Final = timedelta(days=1)
 
 
-def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> Replaced | None:
-    """Return the current period that a former `once` still guards when `spec` follows `stored`. Writes nothing."""
+def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> list[Replaced]:
+    """Return the periods that a former `once` still guards when `spec` follows `stored`, latest first. Writes nothing."""
     today = local_date(commit.now_ms, 0)
-    found = []
-    history = rules.history_of(stored)
-    if history is not None and history.replaced is not None:
-        found.append(history.replaced)
+    has_named_periods = commit.has(Feature.NAMED_PERIODS)
+    found = list(rules.replaced_periods(stored))
     once = stored.spec.once
     if once and once != spec.once:
-        dates = Dates(period_dates(once.per, today - _ANY_ZONE).first, today + _ANY_ZONE)
+        dates = Dates(
+            period_dates(once.per, today - _ANY_ZONE).first, date.max if has_named_periods else today + _ANY_ZONE
+        )
         # A tombstone has no target, so the definition that revives it stands in.
         former = stored.spec if stored.deleted_ms is None else replace(spec, once=once)
         for day, work in _manual_runs(commit, stored, once, dates):
             if work == holders.work_of_occurrence(former, day):
                 found.append(Replaced(once, day))
-    current = (each for each in found if today - _ANY_ZONE <= each.period.last)
-    return max(current, key=lambda each: each.period.last, default=None)
+    by_period: dict[Dates, Replaced] = {}
+    for each in found:
+        if today - _ANY_ZONE <= each.period.last:
+            by_period.setdefault(each.period, each)
+    latest_first = sorted(by_period.values(), key=lambda each: each.period.last, reverse=True)
+    return latest_first if has_named_periods else latest_first[:1]
 
 
 def _manual_runs(commit: Commit, stored: Schedule, once: Once, dates: Dates) -> Iterator[tuple[date, str | None]]:

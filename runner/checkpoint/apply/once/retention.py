@@ -27,18 +27,21 @@ _STAMPS: Final = "SELECT once FROM runs WHERE run_id IN (SELECT value FROM json_
 
 def before_pruning(commit: Commit, schedule: Schedule, expired: ExpiredHistory) -> list[str]:
     """Note the latest manual run that is about to be deleted, and return each `id` whose records may then be merged."""
+    stamps = [] if schedule.once_history is None else _stamps_of(commit, expired)
     # A schedule that gains `once` later must know this. Its `pruned_before_ms` stops at its last occurrence.
     if expired.manual and not schedule.spec.is_rule and commit.has(Feature.ONCE):
         attempted_ms = [run.at_ms for run in expired.manual if run.rows > 1]
+        attempted_ms += [stamp.named_ms for stamp in stamps if stamp.named_ms and stamp.role == "launched"]
         latest_ms = max([pruned_manual_ms(commit, schedule), *attempted_ms])
         commit.cache.update_schedule(schedule.schedule_id, pruned_manual_ms=latest_ms, revision=commit.revision)
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
-    if schedule.once_history is None:
-        return []
-    run_ids = msgspec.json.encode([run.run_id for run in expired.planned + expired.manual]).decode()
-    stamps = [msgspec.json.decode(text, type=Stamp) for (text,) in commit.tables.execute(_STAMPS, (run_ids,))]
     current = [schedule.spec.once.id] if schedule.spec.once else []
     return sorted({*current, *(once.id for stamp in stamps for once in stamp.checks)})
+
+
+def _stamps_of(commit: Commit, expired: ExpiredHistory) -> list[Stamp]:
+    run_ids = msgspec.json.encode([run.run_id for run in expired.planned + expired.manual]).decode()
+    return [msgspec.json.decode(text, type=Stamp) for (text,) in commit.tables.execute(_STAMPS, (run_ids,))]
 
 
 def pruned_manual_ms(commit: Commit, schedule: Schedule) -> int:

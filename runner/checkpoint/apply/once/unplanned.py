@@ -4,20 +4,22 @@ Dependants and `max_runs` follow that skip. It is stored at the occurrence's tim
 changes nothing for them. The time is kept in the holder's period record, which outlives edits and retention.
 """
 
+from datetime import date
 from typing import Final
 
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.once import holders, skips
 from fencepost.runner.checkpoint.apply.once.local_days import day_at
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DISABLED, coverage_of
-from fencepost.runner.checkpoint.states.once import PeriodRecord
+from fencepost.runner.checkpoint.states.once import PeriodRecord, named_ms
 from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.local_dates import local_date
+from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 
 RECHECK_MS: Final = 3_600_000
 """The delay after a check that found the occurrence still to come, as after a retiming or while its upstream runs."""
@@ -46,14 +48,17 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
     retimed_ms = coverage_of(root).retimed_ms
     # If an edit took that time away, only the calendar knows the new one. The run's own time then stands in for it.
     is_retimed = holder.at_ms <= retimed_ms < holder.replaces_ms
-    at_ms = holder.at_ms // 1_000 * 1_000 if is_retimed else holder.replaces_ms
+    stands_in = is_retimed and _was_triggered_within(commit, schedule, holder)
+    at_ms = holder.at_ms // 1_000 * 1_000 if stands_in else holder.replaces_ms
     # After a change of zone, that time may have either of two dates. The run's own offset gives the one that it paid.
     utc_offset_s = _utc_offset_of(commit, holder) if day_at(commit, schedule, at_ms).is_guess else None
     if not _is_unrecorded_period(commit, schedule, holder, at_ms, utc_offset_s):
         return True
     passed_ms = root.watermark_ms if root.enabled else commit.now_ms
-    if passed_ms <= retimed_ms if is_retimed else passed_ms < at_ms:
+    if passed_ms <= retimed_ms if stands_in else passed_ms < at_ms:
         return root.reached_max_runs
+    if is_retimed and not stands_in and commit.now_ms <= times_in_any_zone(_period_of(commit, schedule, holder))[1]:
+        return False  # the period was paid ahead, and a plan may record its new time until it is over
     if coverage.awaited_run(commit.tables, schedule, at_ms) is not None:
         return False
     record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
@@ -62,6 +67,21 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
     elif isinstance(record, SkipRange) and _is_left_by_pause(record):
         commit.finished_runs.append(skips.replace_range(commit, schedule, record))
     return True
+
+
+def _period_of(commit: Commit, schedule: Schedule, holder: PeriodRecord) -> Dates:
+    """Return the period of a holder's date, or only that date if `once` no longer applies to it."""
+    day = date.fromisoformat(holder.last_day)
+    stamp = holders.new_stamp(commit, schedule, holder.replaces_ms or holder.at_ms)
+    return period_dates("day" if stamp is None else stamp.checks[0].per, day)
+
+
+def _was_triggered_within(commit: Commit, schedule: Schedule, holder: PeriodRecord) -> bool:
+    """Return whether a holder's own time is in its period. Only one that names its period can be outside it."""
+    run = None if holder.run_id is None else commit.cache.run(holder.run_id)
+    if not commit.has(Feature.NAMED_PERIODS) or (run is not None and named_ms(run) is None):
+        return True
+    return _period_of(commit, schedule, holder).includes(day_at(commit, schedule, holder.at_ms, is_manual=True).day)
 
 
 def _utc_offset_of(commit: Commit, holder: PeriodRecord) -> int | None:

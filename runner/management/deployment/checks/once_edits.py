@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.apply.once.replaced import replaced_after_edit
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED
-from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, Replaced, Verdict, history_of
+from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, Replaced, Verdict, replaced_periods
 from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.management.deployment.checks import once_chains
@@ -54,7 +54,7 @@ class OnceEdit:
         pers: its own `per` first, and then those of its dependants.
         records: by `id`, those of the current periods.
         has_dependants: other schedules run after one of `formers`.
-        replaced: the period that a former `once` still guards.
+        replaced: the periods that a former `once` still guards.
     """
 
     spec: ScheduleSpec
@@ -66,7 +66,7 @@ class OnceEdit:
     now_ms: int
     restored_ms: int | None
     has_dependants: bool
-    replaced: Replaced | None
+    replaced: Sequence[Replaced]
 
     def holding(self, once: Once, day: date) -> Holding:
         first, last = (each.isoformat() for each in period_dates(once.per, day))
@@ -74,9 +74,7 @@ class OnceEdit:
 
     def once_on(self, day: date) -> Once | None:
         """Return the `once` under which an occurrence on this date would be judged."""
-        if self.replaced is not None and self.replaced.period.includes(day):
-            return self.replaced.once
-        return self.spec.once or None
+        return next((each.once for each in self.replaced if each.period.includes(day)), self.spec.once or None)
 
     def verdict_on(self, day: date) -> Verdict | None:
         """Return what the skip of an occurrence on this date would need; None if `once` does not apply to it."""
@@ -90,10 +88,8 @@ class OnceEdit:
 
 
 def _onces_of(row: Schedule) -> list[Once]:
-    """Return a row's `once`, and the former one that still keeps a replaced occurrence from running."""
-    history = history_of(row)
-    former = None if history is None or history.replaced is None else history.replaced.once
-    return [once for once in (row.spec.once, former) if once]
+    """Return a row's `once`, and the former ones that still keep a replaced occurrence from running."""
+    return [once for once in (row.spec.once, *(each.once for each in replaced_periods(row))) if once]
 
 
 def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
@@ -145,14 +141,12 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     except BadExpression:
         return
     commit = context.commit
-    replaced = None if row is None else replaced_after_edit(commit, row, spec)
+    replaced = [] if row is None else replaced_after_edit(commit, row, spec)
     onces = [once for former in formers for once in former.onces]
     if spec.once:
         onces.append(spec.once)
-    if replaced is not None:
-        onces.append(replaced.once)
-    until_ms = max(_scheduled_now_ms(context, each) for each in rows)
-    records = {once.id: _current_records(context, spec.namespace, once.id, onces, until_ms) for once in onces}
+    onces += [each.once for each in replaced]
+    records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
     has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
     restored_ms = commit.head.restored_ms
     yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, restored_ms, has_dependants, replaced)
@@ -201,11 +195,8 @@ def _last_day(context: Context, row: Schedule) -> date | None:
     return day_at(commit, row, record.last_ms).day
 
 
-def _current_records(
-    context: Context, namespace: str, once_id: str, onces: Sequence[Once], until_ms: int
-) -> list[PeriodRecord]:
-    """Return the records from the current periods to those of `until_ms`, which `shift` may have run early."""
-    today, last_day = (local_date(at_ms, 0) for at_ms in (context.commit.now_ms, until_ms))
+def _current_records(context: Context, namespace: str, once_id: str, onces: Sequence[Once]) -> list[PeriodRecord]:
+    """Return the records from the current periods on. `shift` or a person may have run a later one early."""
+    today = local_date(context.commit.now_ms, 0)
     first = min(period_dates(once.per, today - _ANY_ZONE).first for once in onces)
-    last = max(period_dates(once.per, last_day + _ANY_ZONE).last for once in onces)
-    return period_records.within(context.db, namespace, once_id, Dates(first, last))
+    return period_records.within(context.db, namespace, once_id, Dates(first, date.max))

@@ -33,11 +33,11 @@ _REPEATS: Final = frozenset({Code.REPEATED_PERIOD, Code.SURPLUS_AFTER_MANUAL_RUN
 
 
 def is_more_frequent(edit: OnceEdit) -> bool:
-    """Return whether the new calendar is due several times in the period whose occurrence a manual run replaced."""
-    if edit.replaced is None:
+    """Return whether the new calendar is due several times in the latest period that a manual run replaced."""
+    if not edit.replaced:
         return False
     new = edit.calendar.timing
-    times_ms = times_within(unbounded(new), span_of(edit.replaced.period, new))
+    times_ms = times_within(unbounded(new), span_of(edit.replaced[0].period, new))
     return times_ms is None or len(times_ms) > 1
 
 
@@ -169,7 +169,7 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
     until_ms = min([following.at_ms, *(0 if each is None else each.from_ms for each in repeats)])
     freed = (_freed_holder(edit, former, once, following.at_ms) for former in edit.formers for once in former.onces)
     holder = next(filter(None, freed), None)
-    stays_replaced = edit.replaced is not None and edit.replaced.period.includes(day_of(new, following.at_ms))
+    stays_replaced = any(each.period.includes(day_of(new, following.at_ms)) for each in edit.replaced)
     if holder is None or stays_replaced or until_ms <= edit.now_ms:
         return
     spec, served = edit.spec, () if edit.row is None else edit.row.served_periods
