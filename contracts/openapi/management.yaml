@@ -9544,7 +9544,8 @@ components:
           description: '`done` or `not_needed`.'
           type: string
         by:
-          description: the name of the credential that decided.
+          description: the name of the credential that decided, or `run ID` if that run's success settled it under
+            `once`.
           type: string
         at:
           type: string

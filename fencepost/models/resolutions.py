@@ -41,7 +41,7 @@ class ResolutionForm(Struct, frozen=True):
 
     Attributes:
         outcome: `done` or `not_needed`.
-        by: the name of the credential that decided.
+        by: the name of the credential that decided, or `run ID` if that run's success settled it under `once`.
         because: the stated reason; null if the caller may not read evidence.
         contradiction: what a worker reported afterwards against the outcome: `succeeded`, `failed`, `not_started` or
             `alive`. Null if nothing contradicts it.

@@ -43,7 +43,7 @@ class OnceShop:
 
     def _register(self, name):
         @fencepost.task(name)
-        def work(run: fencepost.Run, *, dry_run: bool = False):
+        def work(run: fencepost.Run, *, dry_run: bool = False, account: str = ""):  # noqa: ARG001 - tests edit it
             if name in self.failing:
                 self.failing.remove(name)
                 raise ConnectionError
@@ -99,7 +99,7 @@ class OnceShop:
         commands = [each for each in commands if not each.startswith("resolve")]
         for command in commands:
             if command.startswith("docs "):
-                assert (DOCS / f"{command.removeprefix('docs ')}.md").is_file()
+                assert (DOCS / f"{command.removeprefix('docs ').partition('#')[0]}.md").is_file()
                 continue
             self.cli(command.replace("TEXT", "checked"))
         return [each.split()[0] for each in commands]

@@ -3,13 +3,17 @@
 Release 0.11.0 runs them too, so they use only what it had.
 """
 
+from random import Random
+
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.ids import uuid7
 from fencepost.runner.schedule_spec import Retry
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.jobs import submit
+from tests.support.once import Payout
 from tests.upgrades.scenario_steps import launch, pending_run
 
 DAY_MS = 86_400_000
@@ -53,8 +57,16 @@ def once_is_removed_after_manual_runs_on_two_days():
     driver.apply(spec())
 
 
+def forced_success_after_a_failure():
+    payout = Payout.declared()
+    payout.pay(payout.due(1), succeeded=False)
+    forced = Trigger(payout.operation(uuid7(payout.now_ms, Random(0))), "demo", "tick", concurrent=False, force=True)
+    payout.pay(payout.do(forced).detail["run_id"])
+
+
 SCENARIOS = {
     once_is_removed_after_manual_runs_on_two_days: [()],
+    forced_success_after_a_failure: [()],
     cut_off_of_undeclared_work: [()],
     shutdown_of_idempotent_work: [()],
     id_of_a_removed_job_is_submitted_again: [()],

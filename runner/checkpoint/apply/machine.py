@@ -53,6 +53,7 @@ from fencepost.runner.checkpoint.apply import (
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, inherited_skips, materialise, redeliver
 from fencepost.runner.checkpoint.apply.once.dependants import follow_settled_skips
+from fencepost.runner.checkpoint.apply.once.failures import settle_failures
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.once.unplanned import skip_replaced
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
@@ -312,6 +313,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
 
 def _follow_changes(commit: Commit, result: OpResult) -> OpResult:
     """Store what an operation means for other skips and for dependants, and return its result with their cancellations."""
+    settle_failures(commit)
     # A skip is judged before its dependants record it, because they are kept for as long as it is outstanding.
     judge_skips(commit)
     if commit.finished_runs:

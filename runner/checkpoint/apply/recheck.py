@@ -45,7 +45,7 @@ def withdraw_if_refused(commit: Commit, run_id: str, known: Sequence[Attempt], *
         is_listed: a connected worker lists an earlier attempt as running.
     """
     found = run_with_history(commit, run_id) if commit.has(Feature.RERUN_RECHECKS) else None
-    if found is None or not _awaits_permit(*found):
+    if found is None or not awaits_permit(*found):
         return
     run, history = found
     if (reason := objection_to_retry(history, is_listed=is_listed)) is not None:
@@ -88,7 +88,7 @@ def withdraw_if_not_idempotent(commit: Commit, run_id: str, *, declared: bool | 
         declared: the setting in the code of the worker that requests the permit.
     """
     found = run_with_history(commit, run_id)
-    if found is None or not _awaits_permit(*found):
+    if found is None or not awaits_permit(*found):
         return
     run, history = found
     if effective_idempotent(run, commit.cache.schedule_of(run).spec, declared=declared) is not False:
@@ -120,7 +120,7 @@ def withdraw_retries_of(commit: Commit, schedule_ids: Iterable[str]) -> None:
             left -= 1
 
 
-def _awaits_permit(run: Run, history: RunHistory) -> bool:
+def awaits_permit(run: Run, history: RunHistory) -> bool:
     """Return whether a run is Pending or only claimed. A webhook may be sent twice, and is never withdrawn."""
     is_claimed = run.state is RunState.ACTIVE and history.attempts[-1].state is AttemptState.CLAIMED
     return not run.is_delivery and (run.state is RunState.PENDING or is_claimed)

@@ -156,6 +156,8 @@ def write_transition(
             is_audited = True
 
     _put_run(commit, run, after, status, cause, requested=requested)
+    if run.once is not None and new_state == RunState.SUCCEEDED.value and commit.has(Feature.SETTLED_FAILURES):
+        commit.period_successes.append(run.run_id)
     # An attempt's event also records the run's new state. Without one, as when a Pending run expires, the change
     # would be missing from the audit log.
     if new_state is not None and not is_audited:

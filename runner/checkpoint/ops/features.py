@@ -202,6 +202,10 @@ class Feature(Enum):
     """Work that does not declare `idempotent` is interrupted when it is cut off, and a retiming does not repeat it."""
     NAMED_PERIODS = 12
     """Under `once`, a trigger or a resolution can name its period, which may be the next one."""
+    SETTLED_FAILURES = 12
+    """Under `once`, a success with the current definition resolves its period's earlier failures as done."""
+    ONCE_DECIDES_RETIMED = 12
+    """Under `once`, a time that a retiming left out needs no forced backfill, unless its period is held."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
     REQUIRED_BY_DEFAULT = 12

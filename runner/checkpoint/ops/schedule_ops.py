@@ -299,6 +299,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         span_ms: the requested range, with `mark`. `instants` may lack a time that has got a run meanwhile.
         is_single: the request names one time, so `force` also overrides the holder of its period.
         moved_ms: by nominal time, the moved times of `instants` under `shift`.
+        once_decides: see `states.occurrence.Evidence`.
     """
 
     operation: Operation
@@ -317,6 +318,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     span_ms: tuple[int, int] | UnsetType = UNSET
     is_single: bool | UnsetType = UNSET
     moved_ms: dict[int, int] | UnsetType = UNSET
+    once_decides: bool | UnsetType = UNSET
 
 
 class Moved(Struct, frozen=True, gc=False):

@@ -7,13 +7,14 @@ from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Trigger
 from fencepost.runner.schedule_spec import ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
     (Trigger, "occurrence"): Feature.NAMED_PERIODS,
+    (Backfill, "once_decides"): Feature.ONCE_DECIDES_RETIMED,
     (ScheduleSpec, "required_by_default"): Feature.REQUIRED_BY_DEFAULT,
     (Apply, "required_defaults"): Feature.REQUIRED_BY_DEFAULT,
 }

@@ -94,6 +94,7 @@ class Evidence(Struct, frozen=True):
             lost run then had another schedule ID or time, and so another idempotency key.
         has_predecessor: the time precedes the creation or revival of a dependant whose target another schedule had.
         is_surplus: a retiming added it to a period that has had its runs; see `tables.surplus`.
+        once_decides: a run at another time of its period would hold that under `once`, and so block a backfill.
     """
 
     record: Run | SkipRange | None = None
@@ -107,6 +108,7 @@ class Evidence(Struct, frozen=True):
     may_have_new_key: bool = False
     has_predecessor: bool = False
     is_surplus: bool = False
+    once_decides: bool = False
 
 
 class Coverage(NamedTuple):
@@ -445,7 +447,8 @@ def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -
         if record.reason == EARLIER_DEFINITION:
             return True  # the schedule that it was skipped for may have left no other trace
         if record.reason == RETIMED:
-            return True  # the gap was not certain, or a later retiming may have served its period
+            # The gap was not certain, or a later retiming may have served its period.
+            return not evidence.once_decides
         # A range names only its ends. A time between them is known to be skipped only if the calendar yields the range.
         was_skipped = evidence.reproduced or at_ms in {record.first_ms, record.last_ms}
         return not was_skipped

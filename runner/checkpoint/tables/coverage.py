@@ -91,6 +91,7 @@ def classify(
     *,
     shifted: bool = False,
     reproduced: bool = False,
+    once_decides: bool = False,
     version: int = VERSION,
     assumed_success: str | None = None,
 ) -> Verdict:
@@ -98,6 +99,7 @@ def classify(
 
     `shifted`: a neighbouring record lies at a time that the current calendar does not yield.
     `reproduced`: the current calendar yields exactly the skip range that holds this time.
+    `once_decides`: see `Evidence`.
     `version`: the state machine must pass that of its command.
     `assumed_success`: the ID of the upstream schedule's run for this time, to count as Succeeded whatever is stored.
     """
@@ -111,6 +113,7 @@ def classify(
         record,
         reproduced=reproduced,
         shifted=shifted,
+        once_decides=once_decides,
         is_surplus=is_past and surplus.is_surplus(db, head, schedule, at_ms),
         forgotten=at_ms < covered.created_ms and _has_row(db, _DELETED, name, at_ms, covered.created_ms),
         may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),

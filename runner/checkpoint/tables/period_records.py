@@ -40,12 +40,12 @@ _SKIPPED_RUNS: Final = (
     f"SELECT ref FROM period_records WHERE {_OF_ID} AND last_day >= ? AND first_day <= ? AND role = 'skipped'"
     " ORDER BY last_day, ref"
 )
-_SET_SUCCEEDED_UNLESS_SKIPS: Final = """
+_SET_SUCCEEDED_IF_ALONE: Final = """
     UPDATE period_records SET result = 'succeeded'
     WHERE namespace = :namespace AND once_id = :id AND last_day = :day AND ref = :ref
     AND NOT EXISTS (
         SELECT 1 FROM period_records
-        WHERE namespace = :namespace AND once_id = :id AND last_day >= :day AND first_day <= :day AND role = 'skipped'
+        WHERE namespace = :namespace AND once_id = :id AND last_day >= :first AND first_day <= :last AND ref != :ref
     )"""
 _NEWEST: Final = f"SELECT {_COLUMNS} FROM period_records WHERE {_OF_ID} ORDER BY last_day DESC, ref DESC LIMIT ?"
 _RANGES: Final = (
@@ -122,10 +122,10 @@ def set_result(db: sqlite3.Connection, key: tuple[str, str, str, str], result: R
     return db.execute(f"UPDATE period_records SET result = ? WHERE {_BY_KEY}", (result, *key)).rowcount > 0
 
 
-def set_succeeded_unless_skips(db: sqlite3.Connection, key: tuple[str, str, str, str]) -> bool:
-    """Like `set_result`, but also write nothing and return False if the period of that day has a skipped run."""
-    values = dict(zip(("namespace", "id", "day", "ref"), key, strict=True))
-    return db.execute(_SET_SUCCEEDED_UNLESS_SKIPS, values).rowcount > 0
+def set_succeeded_if_alone(db: sqlite3.Connection, key: tuple[str, str, str, str], period: Dates) -> bool:
+    """Like `set_result`, but also write nothing and return False if the period has any other record."""
+    values = dict(zip(("namespace", "id", "day", "ref", "first", "last"), (*key, *stored_days(period)), strict=True))
+    return db.execute(_SET_SUCCEEDED_IF_ALONE, values).rowcount > 0
 
 
 def delete(db: sqlite3.Connection, records: Iterable[PeriodRecord]) -> None:

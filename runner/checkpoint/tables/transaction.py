@@ -70,7 +70,8 @@ class Commit:
         skips_to_copy: ranges that the running op recorded, and that dependants with required work inherit.
         failure_skips: new or existing skips that wait for a run which ended without success in the running op.
         changed_periods: those whose skips must be judged again at the end of the running op, in order.
-        settled_skips: skipped runs that the running op settled or unsettled, for their dependants.
+        settled_skips: skipped or failed runs that the running op settled or unsettled, for their dependants.
+        period_successes: the IDs of the runs under `once` that became Succeeded in the running op.
         operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
@@ -85,6 +86,7 @@ class Commit:
     failure_skips: list[SkipRange] = field(default_factory=list)
     changed_periods: dict[ChangedPeriod, None] = field(default_factory=dict)
     settled_skips: list[Run] = field(default_factory=list)
+    period_successes: list[str] = field(default_factory=list)
     operation: Operation | None = None
     displace_budget: int = MAX_DISPLACED
     now_ms: int = field(init=False)

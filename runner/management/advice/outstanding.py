@@ -46,6 +46,7 @@ from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice import period_holders
 from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
 from fencepost.runner.management.advice.repeat_evidence import (
@@ -295,9 +296,10 @@ def _advise_backfill(
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
     head = queries.head(db)
-    verdict = coverage.classify(db, head, schedule, skip.first_ms)
+    classify = partial(coverage.classify, db, head, schedule, once_decides=once_decides(db, schedule, version))
+    verdict = classify(skip.first_ms)
     if isinstance(verdict.record, Run):  # a range whose times are unknown keeps its bounds after a backfill
-        verdict = coverage.classify(db, head, schedule, skip.last_ms)
+        verdict = classify(skip.last_ms)
     if isinstance(verdict.record, Run):
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     if verdict.launch is Launch.POSSIBLE:

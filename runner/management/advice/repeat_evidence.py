@@ -31,8 +31,8 @@ from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivere
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
-from fencepost.runner.local_dates import Dates, local_date
-from fencepost.runner.management.advice import caution
+from fencepost.runner.local_dates import Dates, local_date, period_dates
+from fencepost.runner.management.advice import caution, once_evidence
 from fencepost.runner.management.advice.caution import CautionReasons, Evidence, OtherRun
 from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
@@ -112,7 +112,7 @@ def _evidence_of_rows(
     if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
         evidence = replace(evidence, restored_ms=head.restored_ms)
     return replace(
-        evidence,
+        _under_once(db, schedule, evidence, run),
         is_forced=run.backlog == "forced",
         effects=() if run.is_delivery else _effects(head, schedule, run, attempts),
         is_idempotent=_is_idempotent(run, schedule),
@@ -145,7 +145,7 @@ def _evidence_of_occurrences(
     evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     edits = edits_since(db, schedule, earlier_time_ms(db, schedule, due_ms[0]), head.now_ms)
     upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
-    return replace(evidence, edits=edits, upstream_run=upstream_run)
+    return replace(_under_once(db, schedule, evidence, due_ms), edits=edits, upstream_run=upstream_run)
 
 
 def _find_upstream_run(
@@ -247,7 +247,7 @@ def _evidence_for_period(
     return replace(
         evidence,
         other_runs=[
-            *_find_stand_ins(db, schedule, since_ms, due_ms),
+            *_find_manual_runs(db, schedule.schedule_id, since_ms),
             *overlaps,
             *_find_retimed(db, schedule, due_ms),
         ],
@@ -266,12 +266,13 @@ def _evidence_of_dependant(
     schedule_id = dependant.schedule_id
     overlaps = _find_overlaps(db, schedule_id, due_ms, [due_ms])
     first_ms = earlier_time_ms(db, dependant, due_ms[0])
-    return replace(
+    evidence = replace(
         _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
-        other_runs=_find_stand_ins(db, dependant, since_ms, due_ms) + overlaps + _find_retimed(db, dependant, due_ms),
+        other_runs=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
         removed_ms=removal_ms(db, dependant, first_ms, due_ms[1]),
         edits=edits_since(db, dependant, first_ms, head.now_ms),
     )
+    return _under_once(db, dependant, evidence, due_ms)
 
 
 def _was_due_at_restore(db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span) -> bool:
@@ -366,30 +367,23 @@ def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, b
     return [each for each in other_runs if each.run is None or each.run.run_id != besides]
 
 
-def _find_stand_ins(db: sqlite3.Connection, schedule: Schedule, since_ms: int, due_ms: Span) -> list[OtherRun]:
-    """Return the manual runs that may have done the work of these occurrences."""
-    other_runs = _find_manual_runs(db, schedule.schedule_id, since_ms)
-    if not (other_runs and schedule.spec.once):
-        return other_runs
-    first_s, last_s = (occurrence_offset_s(db, schedule, at_ms) for at_ms in due_ms)
+def _under_once(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, work: Run | Span) -> Evidence:
+    """Leave out what `once` rules out for a run, or for the occurrences of a span."""
+    once = schedule.spec.once
+    if not once:
+        return evidence
+    if isinstance(work, Run):
+        stamp = stamp_of(work)
+        # A forced manual run may have been meant for any period.
+        if stamp is None or stamp.is_guess or (work.scheduled_for_ms is None and stamp.force is not None):
+            return evidence
+        return once_evidence.narrow(db, schedule, evidence, period_dates(once.per, stamp.day), work.run_id)
+    first_s, last_s = (occurrence_offset_s(db, schedule, at_ms) for at_ms in work)
     if first_s is None or last_s is None:
-        return other_runs
-    first, last = local_date(due_ms[0], first_s), local_date(due_ms[1], last_s)
-    periods = (None if each.run is None else _own_period(db, schedule, each.run) for each in other_runs)
-    return [
-        other
-        for other, period in zip(other_runs, periods, strict=True)
-        if period is None or (period.first <= last and first <= period.last)
-    ]
-
-
-def _own_period(db: sqlite3.Connection, schedule: Schedule, manual: RunSummary) -> Dates | None:
-    """Return the period whose work a manual run did under the current `once`. A forced one may have done any."""
-    run = queries.run(db, manual.run_id)
-    stamp = None if run is None else stamp_of(run)
-    if stamp is None or stamp.role != "launched" or stamp.force is not None:
-        return None
-    return stamp.period if stamp.created_under == stamp.once == schedule.spec.once else None
+        return evidence
+    first, last = local_date(work[0], first_s), local_date(work[1], last_s)
+    dates = Dates(period_dates(once.per, first).first, period_dates(once.per, last).last)
+    return once_evidence.narrow(db, schedule, evidence, dates)
 
 
 def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:

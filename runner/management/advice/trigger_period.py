@@ -23,6 +23,7 @@ from fencepost.models.periods import period_argument, period_label
 from fencepost.runner.calendar import next_run, occurrences
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.apply.once.failures import is_work_of_period
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
@@ -227,16 +228,42 @@ def _advise_on_past(period: TriggerPeriod, at_ms: int) -> str:
     return offer(commit, action).advise_in_clause("to do that work")
 
 
+def word_refusal(period: TriggerPeriod, objection: Objection) -> str:
+    """Name any outstanding work first, with its command. That is likely what the caller meant, whereas force is not."""
+    db, schedule = period.commit.tables, period.schedule
+    keys = outstanding.oldest(db, [schedule.spec.namespace], nearby_runs.MAX_NEARBY, work=schedule.schedule_id)
+    records = [outstanding.record_at(db, key) for key in keys]
+    own = [each for each in records if period.dates.includes(period.date_of(each))]
+    record = next(iter(own or records), None)
+    if record is None or objection.fix.endswith(fix := _advise_on_work(period, record)):
+        return f"{objection.problem}; {objection.fix}"
+    label = period_label(period.once.per, period_dates(period.once.per, period.date_of(record)).first)
+    text = f"the work of {label} is outstanding; {fix}. This trigger is refused because {objection.problem}"
+    if period.is_named and not own:  # the caller has ruled out that work
+        text += f"; {objection.fix}"
+    if (count := outstanding.count_of_work(db, schedule.spec.namespace, schedule.schedule_id)) > 1:
+        text += f". `fencepost runs --outstanding --schedule {schedule.spec.qualified_name}` lists all {count:,} items"
+    return text
+
+
 def _check_holder(period: TriggerPeriod, holding: Holding) -> Objection | None:
     if not holding.holders:
         return None
     work = holders.work_of_occurrence(period.schedule.spec, period.day)
     judged = holding.judge(work)
-    matches = [each for each in holding.holders if each.matches(work)]
+    matches = [each for each in holding.holders if each.matches(work) or _is_failure_of_period(period, each)]
     holder = matches[0] if matches and judged.verdict == "outstanding" else judged.holder
     assert holder is not None, "the period has one"
     problem = f"{period.name} is held by {describe_holder(holder)}"
     return Objection(PERIOD_HELD, problem, _advise_on_holder(period, holder, is_match=bool(matches)))
+
+
+def _is_failure_of_period(period: TriggerPeriod, holder: PeriodRecord) -> bool:
+    """Return whether the rerun of a holder can do the period's work, if need be with `--current`."""
+    run = holder_run(period.commit, holder) if holder.result in {"outstanding", "closed"} else None
+    if run is None or run.resolution is not None or run.schedule_id != period.schedule.schedule_id:
+        return False
+    return is_work_of_period(period.commit, period.schedule, run)
 
 
 def _advise_on_holder(period: TriggerPeriod, holder: PeriodRecord, *, is_match: bool) -> str:
@@ -269,13 +296,14 @@ def _advise_on_work(period: TriggerPeriod, record: Run | SkipRange) -> str:
         if record.state is RunState.UNKNOWN:
             return "`fencepost unknown` shows how to settle it"
         return f"wait for its result, or see `fencepost show {record.run_id}`"
-    if action := describe(commit.tables, record, without_polls, commit.version).action:
-        return action.advise_in_clause("to do that work")
+    item = describe(commit.tables, record, without_polls, commit.version)
+    if item.action:
+        return item.action.advise_in_clause("to do that work")
+    details = f"runs --outstanding --schedule {record.namespace}/{record.schedule}"
     if isinstance(record, Run):
-        return f"`fencepost show {record.run_id}` shows how to run or resolve it"
-    return (
-        f"`fencepost runs --outstanding --schedule {record.namespace}/{record.schedule}` shows how to run or resolve it"
-    )
+        details = f"show {record.run_id}"
+    # The note has the caution, and any commands from which only a person may choose.
+    return f"see `fencepost {details}`. {item.note.removesuffix('.')}"
 
 
 def _check_possible_hold(period: TriggerPeriod, holding: Holding) -> Objection | None:

@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.tables import coverage, queries, resolved
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import requested_mark
+from fencepost.runner.management.advice.once_evidence import once_decides
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.repeat_evidence import backfill_action, examine_occurrences
 from fencepost.runner.management.advice.restored_work import retry_after_s
@@ -220,6 +221,8 @@ def _change_or_preview(
         raise refusal_problem("stale_plan")
     op = _with_moved_times(db, _with_outstanding(db, op, schedule), schedule)
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
+    if once_decides(db, schedule, commit.version):
+        op = replace(op, once_decides=True)
     if op.force and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)
         if not fleet.has_listed_all() and _runs_restored(commit, op):

@@ -18,6 +18,7 @@ from fencepost.runner.management.advice.trigger_period import (
     TriggerPeriod,
     check_named_occurrence,
     find_objections,
+    word_refusal,
 )
 from fencepost.runner.management.api.named_period import check_not_too_far, read_period
 from fencepost.runner.management.api.replies import refusal_problem
@@ -57,18 +58,18 @@ def _parse_named(op: Trigger, text: str, principal: Principal) -> DeferredChange
 def _with_named_period(op: Trigger, period: TriggerPeriod) -> Trigger:
     """Return the operation that runs a named period, or raise the first objection to it."""
     check_not_too_far(period)
-    _refuse(check_named_occurrence(period))
+    _refuse(period, check_named_occurrence(period))
     if not op.force:
-        _refuse(next(find_objections(period), None))
+        _refuse(period, next(find_objections(period), None))
     at_ms = period.occurrence_ms()
     assert at_ms is not None, "it was checked a moment ago"
     occurrence = NamedOccurrence(at_ms, period.offset_at_s(at_ms), period.schedule.definition_revision)
     return replace(op, occurrence=occurrence, replaces_ms=period.unrecorded_time_ms() or UNSET)
 
 
-def _refuse(objection: Objection | None) -> None:
+def _refuse(period: TriggerPeriod, objection: Objection | None) -> None:
     if objection is not None:
-        raise refusal_problem(objection.code, advice=Advice(f"{objection.problem}; {objection.fix}"))
+        raise refusal_problem(objection.code, advice=Advice(word_refusal(period, objection)))
 
 
 def _is_refused_anyway(commit: Commit, schedule: Schedule, op: Trigger, principal: Principal) -> bool:
@@ -93,5 +94,5 @@ def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, com
         op = replace(op, replaces_ms=due_ms)
     if op.force:
         return _change(op)
-    _refuse(next(find_objections(period), None))
+    _refuse(period, next(find_objections(period), None))
     return _change(replace(op, checked_until_ms=period.day_ends_ms))

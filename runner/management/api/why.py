@@ -15,7 +15,7 @@ from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, 
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, Verdict
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.tables.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.once_evidence import once_decides
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_occurrences
 from fencepost.runner.management.api import calendar_evidence
@@ -238,7 +239,6 @@ def _explain_all(
     elif len(times_ms) > MAX_WAITING:
         raise too_many_occurrences(span, times_ms[MAX_WAITING], "one query")
     blocked = chains.first_blocker(chain)
-    head = queries.head(db)
     shifted = calendar_evidence.shifted_occurrences(db, chain[-1], list(planned))
     rows: list[tuple[WhyForm, ActionForm | None]] = []
     for at_ms in times_ms:
@@ -246,7 +246,7 @@ def _explain_all(
         if chain[-1].moves is not None:
             form = structs.replace(form, shifted_to=_shifted_to(db, chain, at_ms, planned.get(at_ms)))
         decided = _deciding_schedule(
-            db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
+            commit, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
         )
         if decided is not None and decided[0] is chain[0]:
             form = with_resolution(form, decided[1].record, with_reason=with_reasons)
@@ -281,15 +281,19 @@ def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) ->
 
 
 def _deciding_schedule(
-    db: sqlite3.Connection, head: Head, chain: Chain, at_ms: int, *, shifted: bool, reproduced: bool
+    commit: Commit, chain: Chain, at_ms: int, *, shifted: bool, reproduced: bool
 ) -> tuple[Schedule, Verdict] | None:
     """Return the schedule in a dependency chain that ran or stopped an occurrence, and whether it launched.
 
     Returns None if the occurrence is still undecided.
     `shifted`: an earlier calendar recorded it at another time. `reproduced`: the calendar places it in a skip range.
     """
+    db = commit.cache.db
+    classify = partial(coverage.classify, db, commit.head, reproduced=reproduced)
     for row, upstream in zip(chain, (*chain[1:], None), strict=True):
-        verdict = coverage.classify(db, head, row, at_ms, shifted=shifted and upstream is None, reproduced=reproduced)
+        verdict = classify(
+            row, at_ms, shifted=shifted and upstream is None, once_decides=once_decides(db, row, commit.version)
+        )
         if verdict.record is not None or verdict.launch is Launch.POSSIBLE or verdict.upstream_reported_success:
             return None if row is not chain[0] and verdict.reason == HAS_RUN else (row, verdict)
         if (upstream is None and at_ms <= row.watermark_ms) or (upstream is not None and not verdict.forbidden):

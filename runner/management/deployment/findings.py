@@ -103,6 +103,7 @@ class Code(StrEnum):
     DUE_TWICE = auto()
     OMITTED_BY_REVIVAL = auto()
     PERIOD_DONE = auto()
+    PERIOD_INHERITED = auto()
 
     # Definitions and workers
     DEFINITION_NOTE = auto()
@@ -203,6 +204,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.DUE_TWICE: _INVALID,
     Code.OMITTED_BY_REVIVAL: _WARNING,
     Code.PERIOD_DONE: _NOTE,
+    Code.PERIOD_INHERITED: _WARNING,
     # Definitions and workers
     Code.DEFINITION_NOTE: _NOTE,
     Code.MISREAD_BASE64: Rule(Level.REFUSAL, status=422, error_code=BASE64_NOT_DECODED),

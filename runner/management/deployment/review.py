@@ -308,6 +308,7 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
             own = [once_repeats.review_freed_gap(edit, each) for each in own]
             own += once_repeats.check_freed_period(edit, tuple(own))
             own += once_repeats.note_done_period(edit, tuple(own))
+            own += once_repeats.check_inherited_period(edit, tuple(own))
             review = once_omissions.check_omissions(edit, own)
             own += review.findings
             report.omitted += review.omitted

@@ -101,6 +101,11 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         _UNSHIFTED + ", because its scheduled time has passed; it will not run: unless its work is done, do it by hand"
     ),
     Code.PERIOD_DONE: "{schedule}: its work for {dates} is done under `once`, so this change neither repeats nor loses it",
+    Code.PERIOD_INHERITED: (
+        "{schedule}: its earlier runs hold {period} under the new `once` too, so the occurrence of {at} will be skipped"
+        " and become outstanding; if this is new work, start afresh: run `fencepost delete {schedule}`, and then"
+        " declare it with a new name, an `id` that you have not applied yet, and no renamed_from"
+    ),
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
     Code.NEWLY_EXCLUDED: "{schedule}: its new exclusions skip occurrences on {dates}",
     Code.NO_LONGER_EXCLUDED: (

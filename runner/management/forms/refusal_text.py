@@ -212,7 +212,7 @@ _ADVICE: Final = {
         "a person has resolved it", "if that was a mistake, correct or remove it with {}", "fencepost resolve"
     ),
     "resolved_done": Advice(
-        "a person has resolved its work as done", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
+        "its work is resolved as done", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
     ),
     "retry_already_due": Advice("the retry is already due", "for what it waits for, see {}", "fencepost show"),
     "role_not_yours": Advice(

@@ -17,6 +17,7 @@ class Bank(NamedTuple):
         owed: the days that began with a payment due under `once`, and that no pause or deletion has excused.
         warned: the days that an apply named, except the first of each warning, which must become outstanding.
         forced: the runs that a person allowed to repeat their day.
+        made_up: the runs that had failed when another run paid their day, and that no person has reopened.
     """
 
     declared: frozenset[tuple[int, str]] = frozenset()
@@ -26,12 +27,15 @@ class Bank(NamedTuple):
     owed: frozenset[int] = frozenset()
     warned: frozenset[int] = frozenset()
     forced: frozenset[int] = frozenset()
+    made_up: frozenset[int] = frozenset()
 
     def ids_of(self, run):
         return {once for each, once in self.declared if each == run}
 
     def repeats(self, launch):
         """Return whether a run's first launch comes after another run's launch or decision for the same payment."""
+        if launch.run in self.made_up:
+            return True
         if launch in self.launches or launch in self.by_hand or launch.run in self.forced:
             return False
         others = [each for each in self.launches | self.by_hand if each.day == launch.day]

@@ -5,6 +5,8 @@ from typing import NamedTuple
 EARLY, LATE, MIDNIGHT = range(3)
 STEPS_PER_DAY = 3
 UNFINISHED = ("pending", "running")
+SETTLED = "settled"
+"""The resolution of a failure that a later success has made up for."""
 
 
 class Rules(NamedTuple):
@@ -18,6 +20,8 @@ class Rules(NamedTuple):
     compacted_days_possibly_held: bool = True
     decisions_hold: bool = True
     only_a_match_settles: bool = True
+    success_settles_failures: bool = True
+    only_a_match_settles_failures: bool = True
     only_a_match_closes_gap: bool = True
     gap_uses_pruned_definition: bool = True
     gap_uses_former_id: bool = True
@@ -170,10 +174,23 @@ def _is_overridden(rules, state, run):
     return run.force is not None
 
 
-def succeed(state, index):
+def settle_failures(rules, state, index):
+    """Resolve the earlier failures of a success's day, and withdraw their waiting reruns."""
+    success = state.runs[index]
+    is_payment = not success.is_test or not rules.only_a_match_settles_failures
+    if not rules.success_settles_failures or not is_payment or state.is_deleted:
+        return state
+    for other in holders(state, success.ids & ids_of(state.definition), success.day):
+        run = state.runs[other]
+        if run.has_launched and run.state in {"failed", "pending"} and not run.is_test and not run.resolution:
+            state = state.with_run(other, state="failed", resolution=SETTLED)
+    return state
+
+
+def succeed(rules, state, index):
     """Finish a run. A scheduled one starts the dependant for its own time."""
     run = state.runs[index]
-    state = state.with_run(index, state="succeeded")
+    state = settle_failures(rules, state.with_run(index, state="succeeded"), index)
     return state if run.time_of_day is None else run_report(state, (run.day, run.time_of_day))
 
 
@@ -196,10 +213,9 @@ def offer_reports(rules, state):
     return state
 
 
-def force_trigger(state):
-    return state._replace(
-        runs=(*state.runs, Run(state.today, None, state.row, ids_of(state.definition), force="holder"))
-    )
+def force_trigger(state, is_test):
+    run = Run(state.today, None, state.row, ids_of(state.definition), is_test=is_test, force="holder")
+    return state._replace(runs=(*state.runs, run))
 
 
 def trigger(rules, state, is_test):

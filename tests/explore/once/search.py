@@ -37,9 +37,18 @@ def events(rules, state, bank, days):
                 violation = f"day {run.day} is paid twice" if is_repeat else None
                 yield f"launch {index}", after, bank._replace(launches=bank.launches | {launch}), violation
         if run.state == "running":
-            paid = bank.paid if run.is_test else bank.paid | {run.day}
-            yield f"{index} succeeds", model.succeed(state, index), bank._replace(paid=paid), None
+            noted = bank if run.is_test else _after_payment(state, bank, index)
+            yield f"{index} succeeds", model.succeed(rules, state, index), noted, None
             yield f"{index} fails", state.with_run(index, state="failed"), bank, None
+
+
+def _after_payment(state, bank, index):
+    """Note that a day is paid, so that a plain rerun of its earlier failures would pay it again."""
+    day, once = state.runs[index].day, None if state.is_deleted else state.definition.once
+    launched = (each.run for each in bank.launches if each.day == day and once in bank.ids_of(each.run))
+    failures = {each for each in launched if state.runs[each].state in {"failed", "pending"}}
+    made_up = {each for each in failures if once in bank.ids_of(index) and not state.runs[each].is_test}
+    return bank._replace(paid=bank.paid | {day}, made_up=bank.made_up | made_up)
 
 
 def _may_force_range(state, bank, index):
@@ -94,9 +103,10 @@ def commands(rules, state, bank):
     for is_test in (False, True):
         if not state.is_deleted and (after := model.trigger(rules, state, is_test)):
             yield "trigger a test" if is_test else "trigger", after, _declare(after, bank)
-    if not state.is_deleted:
-        after = model.force_trigger(state)
-        yield "force a trigger", after, _declare(after, bank)._replace(forced=bank.forced | {len(state.runs)})
+        if not state.is_deleted:
+            after = model.force_trigger(state, is_test)
+            noted = _declare(after, bank)._replace(forced=bank.forced | {len(state.runs)})
+            yield "force a test" if is_test else "force a trigger", after, noted
     for time in sorted(state.offers):
         yield f"backfill the report of {time}", model.run_report(state, time), bank
     for index, run in enumerate(state.runs):
@@ -107,7 +117,8 @@ def commands(rules, state, bank):
         if run.state == "pending":
             yield f"cancel {index}", model.decide(rules, state, index, state="cancelled"), decided
         if run.resolution:
-            yield f"undo {index}", model.undo(rules, state, index), bank._replace(by_hand=bank.by_hand - own)
+            reopened = bank._replace(by_hand=bank.by_hand - own, made_up=bank.made_up - {index})
+            yield f"undo {index}", model.undo(rules, state, index), reopened
         elif run.state in {"failed", "skipped", "gap"}:
             yield f"rerun or backfill {index}", state.with_run(index, state="pending"), bank
             if run.time_of_day is not None and not run.has_launched:
@@ -124,7 +135,8 @@ def lost_day(rules, state, bank):
         payments = [run for run in state.runs if run.day == day and not run.is_test]
         is_open = any(run.state in model.UNFINISHED or model.is_outstanding(rules, state, run) for run in payments)
         is_closed = any(each.day == day for each in bank.by_hand)
-        is_closed |= any(run.has_launched and (run.resolution or run.state == "cancelled") for run in payments)
+        launched = (run for run in payments if run.has_launched and run.resolution != model.SETTLED)
+        is_closed |= any(run.resolution or run.state == "cancelled" for run in launched)
         if not is_open and not is_closed:
             return f"day {day} is lost"
     return None

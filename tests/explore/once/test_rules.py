@@ -7,6 +7,7 @@ from tests.explore.once.search import search, walk
 
 LOSSES = (
     "only_a_match_settles",
+    "only_a_match_settles_failures",
     "only_a_match_closes_gap",
     "gap_uses_pruned_definition",
     "gap_uses_former_id",
@@ -14,6 +15,7 @@ LOSSES = (
 )
 FIRST_SEEDS = {
     "pruned_days_possibly_held": 578,
+    "only_a_match_settles_failures": 835,
     "only_a_match_closes_gap": 2377,
     "gap_uses_pruned_definition": 682,
     "gap_uses_former_id": 1796,

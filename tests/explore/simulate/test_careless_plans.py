@@ -44,6 +44,12 @@ def test_a_test_does_not_settle_its_day():
     assert counts_of(daily((7, "trigger", "payment", True)))["due periods: outstanding"] == 1
 
 
+def test_no_advice_pays_a_day_again_after_a_forced_run_has_made_up_for_its_failure():
+    plan = daily((7, "end_next", "payment", "failed"), (10, "make_up"), (11, "read_advice"), (11, "paste"))
+    counts = counts_of(plan)
+    assert (counts["failures made up for"], counts["due periods: outstanding"]) == (1, 0)
+
+
 def test_a_new_schedule_with_other_arguments_does_not_pay_a_pruned_day_again():
     replaced = {"hour": 23, "version": 2, "rename": ["payment", "pruned"]}
     plan = daily((6, "failover"), (19, "edit", replaced), hour=5, traits=["is_pruned"])

@@ -75,13 +75,14 @@ def test_a_test_run_replaces_nothing_and_can_be_withdrawn():
     assert (shop.paid_until(0), shop.outstanding()) == ([0], [])
 
 
-def test_after_a_test_run_the_refusal_offers_a_forced_run_that_settles_the_occurrence():
+@pytest.mark.parametrize(("hour", "verb"), [(8, "trigger"), (10, "backfill")])
+def test_after_a_test_run_the_refusal_offers_a_forced_run_that_settles_the_occurrence(hour, verb):
     shop = OnceShop()
     shop.cli("trigger shop/pay --param dry_run=true")
-    shop.go_to(0, 10)
+    shop.go_to(0, hour)
     refusal = shop.refused()
-    assert "whether it did this work" in refusal.partition("--force")[0]
-    assert shop.paste(refusal) == ["show", "trigger"]
+    assert "not done" in refusal.partition("--force")[0]
+    assert shop.paste(refusal) == ["show", verb]
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 
 

@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import pairwise
 from operator import itemgetter
 from typing import Any, Final
@@ -179,12 +180,10 @@ def select_occurrences(commit: Commit, schedule: Schedule, op: Backfill) -> Sele
     """Return the occurrences that a backfill's options permit, and a report of the omitted ones. Writes nothing."""
     db, head = commit.tables, commit.head
     shifted, sliced = frozenset(op.shifted or ()), {at_ms for each in op.slices or () for at_ms in each.instants}
-    verdicts = {
-        at_ms: coverage.classify(
-            db, head, schedule, at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced, version=commit.version
-        )
-        for at_ms in op.instants
-    }
+    classify = partial(
+        coverage.classify, db, head, schedule, once_decides=bool(op.once_decides), version=commit.version
+    )
+    verdicts = {at_ms: classify(at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced) for at_ms in op.instants}
     options = {"include_skipped": bool(op.include_skipped), "force": bool(op.force)}
     chosen = {
         at_ms: each

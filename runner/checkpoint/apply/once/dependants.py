@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -37,10 +38,10 @@ def follow_settled_skips(commit: Commit) -> None:
     while commit.settled_skips:
         run = commit.settled_skips.pop(0)
         stamp = stamp_of(run)
-        assert stamp is not None, "it has a verdict"
+        assert stamp is not None, "it was settled for its period"
         if run.scheduled_for_ms is None:
             continue
-        if stamp.verdict == "settled":
+        if stamp.verdict == "settled" or is_done(run):
             _follow(commit, commit.cache.schedule_of(run), _Settled(run.scheduled_for_ms, stamp.period))
         else:
             _wait_again(commit, run, run.scheduled_for_ms)

@@ -26,10 +26,10 @@ def is_ordinary(run: Run, schedule: Schedule) -> bool:
 
 
 def record_success(commit: Commit, run: Run, stamp: Stamp) -> bool:
-    """Store an ordinary run's success in its record. Write nothing and return False if that may settle a skip."""
+    """Store an ordinary run's success in its record. Write nothing and return False if that may settle other work."""
     if run.scheduled_for_ms is None:
         return False  # a manual run replaces an occurrence
     if commit.cache.schedule_of(run).has_kept_work:
         return False  # a skip range of its period may be outstanding
     key = (run.namespace, stamp.once.id, stamp.day.isoformat(), ref_of(run))
-    return period_records.set_succeeded_unless_skips(commit.cache.db, key)
+    return period_records.set_succeeded_if_alone(commit.cache.db, key, stamp.period)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
 from fencepost.models.once import Once
+from fencepost.models.periods import period_label
 from fencepost.runner.calendar import BadExpression, next_run
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.omitted_periods import is_whole_period, span_of
@@ -97,6 +98,25 @@ def note_done_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[Fi
     following = next_run(edit.calendar.timing, edit.calendar.after_ms)
     if following is not None and edit.is_done(day := day_of(edit.calendar.timing, following.at_ms)):
         yield Finding(Code.PERIOD_DONE, edit.spec.qualified_name, {"dates": _format_period(once, day)})
+
+
+def check_inherited_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[Finding]:
+    """Warn if runs from before a new `once` hold the next occurrence's period, as after a change to `per = "year"`."""
+    once, new = edit.spec.once, edit.calendar.timing
+    former = next((each for each in edit.formers if each.row == edit.row), None)
+    if not once or former is None or former.row.spec.once == once or any(each.code in _REPEATS for each in reported):
+        return
+    following = next_run(new, edit.calendar.after_ms)
+    if following is None or edit.once_on(day := day_of(new, following.at_ms)) != once or edit.is_done(day):
+        return
+    period = period_dates(once.per, day)
+    if former.row.spec.once:
+        is_held = edit.holding(replace(former.row.spec.once, per=once.per), day).blocks()
+    else:
+        is_held = former.last_day is not None and period.includes(former.last_day)
+    if is_held:
+        facts = {"period": period_label(once.per, period.first), "at": format_timestamp(following.at_ms)}
+        yield Finding(Code.PERIOD_INHERITED, edit.spec.qualified_name, facts)
 
 
 def review_freed_gap(edit: OnceEdit, finding: Finding) -> Finding:

@@ -106,12 +106,14 @@ class Bank:
         required: those that are required.
         triggers: when each manual run was triggered, by its ID.
         tests: the IDs of the runs that were triggered with other parameters.
+        forced: those of the runs that were forced to make up for a failure.
+        made_up: those of the failures whose period a forced run has paid since.
     """
 
     def __init__(self, now, report):
         self.counts, self._now, self._report = Counter(), now, report
         self.guarded, self.required, self.tests = set(), set(), set()
-        self.triggers = {}
+        self.triggers, self.forced, self.made_up = {}, set(), set()
         self._launches, self._dues, self._closed = [], [], []
         self._history = []  # each deployment's time and terms
         self._work_since_s = 0  # since when the names, arguments and `once` have been the same
@@ -129,6 +131,14 @@ class Bank:
     def has_launched(self, run_id):
         return any(each.run_id == run_id for each in self._launches)
 
+    def current_launches(self, account):
+        """Return the launches of the current period; none if `once` has been edited since the first deployment."""
+        terms = self._history[-1][1]
+        if terms.per is None or any(each.per != terms.per for _, each in self._history):
+            return []
+        period = period_of(terms.per, self._now().astimezone(ZoneInfo(terms.timetable.zone)).date())
+        return [each for each in self._launches if each.account == account and period_of(terms.per, each.day) == period]
+
     def launched(self, name, launch):
         """Check the first launch of a run against the other runs of its period."""
         per = self._per_by_name[name]
@@ -137,6 +147,10 @@ class Bank:
             self.counts["reruns"] += 1
             if own[0].day != launch.day:
                 self._report(f"a rerun of {launch.account} for {own[0].day} received {launch.day}")
+            if launch.run_id in self.made_up:
+                self._report(f"a failure was rerun after its period was paid: {launch.account} for {launch.day}")
+        elif launch.run_id in self.forced:
+            launch.per = per
         elif per is not None and launch.account in self.guarded:
             self.counts["periods taken"] += 1
             launch.per = per

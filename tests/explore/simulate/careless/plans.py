@@ -33,6 +33,8 @@ SHAPE_ODDS = {
 RENAMES = ("declared", "pruned", "forgotten")
 """The old name is in `renamed_from`, is only pruned, or is left as it is."""
 _ACCOUNTS = ("payment", "payment", "payment", "load", "receipt")
+_FAILURE_MADE_UP_FOR = (("make_up",), ("read_advice",), ("paste",), ("end_next", "payment", "failed"))
+"""Its last step causes the failure that the next burst may make up for."""
 
 
 def draw_careless(seed):
@@ -50,6 +52,8 @@ def draw_careless(seed):
         hour += random.randint(1, random.choice((4, 24, PERIOD_HOURS[rhythm], PERIOD_HOURS[rhythm])))
         for _ in range(random.randint(1, 4)):
             steps += [(hour, *step) for step in _draw_steps(random, rhythm)]
+        if seed % 4 == 3:
+            steps += [(hour, *step) for step in _FAILURE_MADE_UP_FOR]
         if random.random() < 0.15:
             hours = random.randint(1, 3 * PERIOD_HOURS[rhythm] // 2)
             steps.append((hour, "outage", hours))

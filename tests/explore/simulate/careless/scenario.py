@@ -1,4 +1,4 @@
-"""Runs a careless plan through the CLI. Its operator reads no warning, and never uses `--strict` or `--force`."""
+"""Runs a careless plan through the CLI. Its operator reads no warning, and forces only a payment that has failed."""
 
 import asyncio
 import re
@@ -9,7 +9,7 @@ from itertools import count
 
 from tests.explore.simulate.careless.bank import Bank, Item, Terms
 from tests.explore.simulate.careless.command_line import CommandLineScenario
-from tests.explore.simulate.careless.plans import HOUR_S, PERIOD_HOURS
+from tests.explore.simulate.careless.plans import HOUR_S, PERIOD_HOURS, STEP_S
 from tests.explore.simulate.careless.project import Release, account_of
 from tests.explore.simulate.careless.timetable import Timetable
 from tests.explore.simulate.careless.worker import SLOW_S
@@ -182,6 +182,24 @@ class CarelessScenario(CommandLineScenario):
             self.oracle.triggers[outcome.value["run_id"]] = triggered_s
         if outcome.succeeded and is_test:
             self.oracle.tests.add(outcome.value["run_id"])
+
+    async def do_make_up(self):
+        """Force a payment if every launch of the current period has failed."""
+        failed = {row["run_id"] for row in await self.cluster.list_runs(state="Failed")} - self.oracle.tests
+        launched = {each.run_id for each in self.oracle.current_launches("payment")}
+        if not launched or not launched <= failed:
+            return
+        triggered_s = self.cluster.now_s()
+        await self._worker.set_occupied(is_occupied=True)  # until the bank knows that the run is forced
+        outcome = await self._command("trigger", self._name_of("payment"), "--force", "--because", "it failed")
+        if outcome.succeeded:
+            self.oracle.triggers[outcome.value["run_id"]] = triggered_s
+            self.oracle.forced.add(outcome.value["run_id"])
+        await self._worker.set_occupied(is_occupied=False)
+        await asyncio.sleep(STEP_S / 2)
+        if any(each.has_succeeded for each in self.oracle.current_launches("payment")):
+            self.oracle.made_up |= launched
+            self.oracle.counts["failures made up for"] += 1
 
     async def do_backfill(self, account, hours, includes_skipped):
         options = ["--include-skipped"] * includes_skipped
