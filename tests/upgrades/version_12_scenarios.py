@@ -5,15 +5,17 @@ Release 0.11.0 runs them too, so they use only what it had.
 
 from random import Random
 
+from msgspec import UNSET
+
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.ids import uuid7
-from fencepost.runner.schedule_spec import Retry
+from fencepost.runner.schedule_spec import After, Cron, Retry
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.jobs import submit
-from tests.support.once import Payout
+from tests.support.once import MONTHLY, Payout
 from tests.upgrades.scenario_steps import launch, pending_run
 
 DAY_MS = 86_400_000
@@ -64,9 +66,29 @@ def forced_success_after_a_failure():
     payout.pay(payout.do(forced).detail["run_id"])
 
 
+def waiting_day_gains_a_monthly_once():
+    load = Payout.declared(once=UNSET)
+    load.edit(spec("payment", trigger=After("tick")))
+    run_id = load.due(1)
+    load.edit(spec("payment", trigger=After("tick"), once=MONTHLY), trigger=Cron("0 6 28 * *"))
+    load.pay(run_id)
+
+
+def history_expires_while_the_upstream_runs():
+    load = Payout.declared(once=UNSET)
+    load.edit(spec("payment", trigger=After("tick"), retention_s=3_600))
+    load.pay(load.due(1))
+    load.pay(load.record_at(load.now_ms, "payment").run_id)
+    load.due(2)
+    load.name = "payment"
+    load.prune(3)
+
+
 SCENARIOS = {
     once_is_removed_after_manual_runs_on_two_days: [()],
     forced_success_after_a_failure: [()],
+    waiting_day_gains_a_monthly_once: [()],
+    history_expires_while_the_upstream_runs: [()],
     cut_off_of_undeclared_work: [()],
     shutdown_of_idempotent_work: [()],
     id_of_a_removed_job_is_submitted_again: [()],

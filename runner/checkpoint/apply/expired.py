@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
-from fencepost.runner.checkpoint.tables import outstanding
+from fencepost.runner.checkpoint.tables import coverage, outstanding
 from fencepost.runner.checkpoint.tables.awaited import AwaitedRecords
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import NOTIFICATION_PREFIX
@@ -77,6 +77,9 @@ _NOTIFICATIONS: Final = (
 _OPEN: Final = (
     "SELECT COUNT(*) FROM runs INDEXED BY runs_open"
     " WHERE schedule_id = ? AND ended_ms IS NULL AND scheduled_for_ms IS NOT NULL"
+)
+_OLDEST_OPEN: Final = (
+    "SELECT MIN(scheduled_for_ms) FROM runs INDEXED BY runs_open WHERE schedule_id = ? AND ended_ms IS NULL"
 )
 _EARLY: Final = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ? AND ended_ms IS NOT NULL"
 _SKIPS: Final = (
@@ -138,6 +141,9 @@ def expired_history(
         limit: maximum number of run, attempt and skip rows; the first run may exceed it.
         version: the cluster version whose rules apply.
     """
+    if Feature.AWAITED_UPSTREAMS.is_in(version):
+        # Once pruning has passed a time, an upstream success can no longer start the dependant for it.
+        before_ms = min([before_ms, *(at_ms - 1 for at_ms in _awaited_times(db, schedule))])
     cutoff_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
     awaited = AwaitedRecords(db, schedule, version)
     scheduled = _expired_scheduled(db, schedule, before_ms, cutoff_ms, awaited)
@@ -149,6 +155,15 @@ def expired_history(
     until_ms = max([cutoff_ms, *(run.at_ms for run in planned)])
     skips = _expired_skips(db, schedule, until_ms, budget, awaited)
     return ExpiredHistory(until_ms, planned, manual, skips, more=budget == len(skips))
+
+
+def _awaited_times(db: sqlite3.Connection, schedule: Schedule) -> Generator[int, None, None]:
+    """Yield the time of the oldest unfinished run of each schedule up a chain. Nothing waits for a released run."""
+    while schedule.deleted_ms is None and (upstream := coverage.upstream_of(db, schedule)) is not None:
+        (at_ms,) = db.execute(_OLDEST_OPEN, (upstream.schedule_id,)).fetchone()
+        if at_ms is not None:
+            yield at_ms
+        schedule = upstream
 
 
 def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> bool:

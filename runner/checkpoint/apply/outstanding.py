@@ -185,7 +185,7 @@ def heirs_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> list[Schedu
     dependants = following(commit, schedule)
     if not dependants or is_excused(schedule, skip):
         return []
-    return [each for each in dependants if skip.retained_from_ms == KEPT or _leads_to_required(commit, each)]
+    return [each for each in dependants if skip.retained_from_ms == KEPT or leads_to_required(commit, each)]
 
 
 def following(commit: Commit, schedule: Schedule) -> list[Schedule]:
@@ -194,13 +194,13 @@ def following(commit: Commit, schedule: Schedule) -> list[Schedule]:
     return [each for each in dependants if each.enabled and not each.spec.shadow and not each.reached_max_runs]
 
 
-def _leads_to_required(commit: Commit, schedule: Schedule) -> bool:
+def leads_to_required(commit: Commit, schedule: Schedule) -> bool:
     return schedule.spec.is_required or has_required_dependant(commit, schedule)
 
 
 def has_required_dependant(commit: Commit, schedule: Schedule) -> bool:
     """Return whether a success of this schedule leads to required work, directly or through other dependants."""
-    return any(_leads_to_required(commit, each) for each in following(commit, schedule))
+    return any(leads_to_required(commit, each) for each in following(commit, schedule))
 
 
 def _replaced_skip(commit: Commit, schedule: Schedule, at_ms: int) -> SkipRange | None:

@@ -128,8 +128,9 @@ def _advance_pruned_before(commit: Commit, schedule: Schedule, expired: ExpiredH
     runs_after = isinstance(schedule.spec.trigger, After)
     is_planned = (schedule.enabled or commit.has(Feature.PRUNE_STOPS_AT_WATERMARK)) and not runs_after
     reached_ms = min(expired.until_ms, schedule.watermark_ms) if is_planned else expired.until_ms
-    if runs_after and (root := coverage.root_of(commit.tables, schedule)).spec.shift:
-        # Occurrences that wait for a business day are still to come, however old their nominal times are.
+    root = coverage.root_of(commit.tables, schedule)
+    if runs_after and (root.spec.shift or commit.has(Feature.AWAITED_UPSTREAMS)):
+        # Occurrences that wait for a catch-up or a business day are still to come, however old their times are.
         deleted_ms = (*(run.at_ms for run in expired.planned), *expired.skips)
         reached_ms = min(reached_ms, max([root.watermark_ms, *deleted_ms]))
     before = schedule.pruned_before_ms

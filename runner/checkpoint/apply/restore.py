@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.apply.freeze import current_rollback, set_froze
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import follow_skips
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
+from fencepost.runner.checkpoint.apply.once.recording import record_lost_dependants
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
@@ -97,6 +98,8 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         assert schedule is not None, "a schedule's row outlives its runs"
         if commit.has(Feature.RESTORE_COUNTS_RUNS) and run.scheduled_for_ms is not None:
             count_lost_runs_downstream(commit, schedule, 1)
+        if commit.has(Feature.ONCE_ACROSS_EDITS) and run.scheduled_for_ms is not None:
+            record_lost_dependants(commit, schedule, (run.scheduled_for_ms, run.scheduled_for_ms))
         if run.is_job and run.state is RunState.PENDING:
             history = replace(history, releases=True)
         command = run_states.Restore(

@@ -206,6 +206,10 @@ class Feature(Enum):
     """Under `once`, a success with the current definition resolves its period's earlier failures as done."""
     ONCE_DECIDES_RETIMED = 12
     """Under `once`, a time that a retiming left out needs no forced backfill, unless its period is held."""
+    ONCE_ACROSS_EDITS = 12
+    """Under `once`, edits and restores neither hide an occurrence or its dependants, nor free a period that may be paid."""
+    AWAITED_UPSTREAMS = 12
+    """Retention does not pass a time for which a dependant's upstream is unfinished or has yet to be planned."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
     REQUIRED_BY_DEFAULT = 12

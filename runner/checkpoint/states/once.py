@@ -51,7 +51,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
     Attributes:
         day: its local date.
         checks: each `once` that its schedule has had since the run was created, oldest first. See `with_check`.
-        created_under: None if its schedule gained `once` later. It then matches no other run.
+        created_under: None if its schedule gained `once` after the run's creation or its time. It then matches no other run.
         is_guess: the stored UTC offsets do not decide `day`. The run's first claim will.
         role: that of its records; None if it has none. An ordinary permit leaves this to the run's next change, so ask
             `has_had_permit`.

@@ -8,6 +8,7 @@ from fencepost.models.runs import DependantForm
 from fencepost.runner.checkpoint.apply.expired import expired_history
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.apply.new_runs.dependants import read_records
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import dependency
 from fencepost.runner.checkpoint.states.dependency import Decision, Records, Upstream
@@ -44,7 +45,8 @@ def pruned_dependants(commit: Commit, name: FullName, upstream: Upstream) -> Ite
         if verdict is None or verdict.has_predecessor or dependant.spec.shadow:
             continue
         if decision.creates_run:
-            is_doubted = verdict.record is None and is_pruned_by_next_sweep(commit, dependant, upstream.at_ms)
+            may_be_pruned = verdict.record is None and not commit.has(Feature.AWAITED_UPSTREAMS)
+            is_doubted = may_be_pruned and is_pruned_by_next_sweep(commit, dependant, upstream.at_ms)
         else:
             is_doubted = verdict.reason == PRUNED and dependency.is_followed(dependant, upstream, commit.version)
         if is_doubted:

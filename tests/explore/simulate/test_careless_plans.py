@@ -147,6 +147,13 @@ def test_a_pause_does_not_excuse_the_dependant_of_an_early_trigger(step):
     assert counts_of(daily(*steps, traits=["has_receipt"]))["due periods: outstanding"] == 1
 
 
+@pytest.mark.parametrize("edit", [{"version": 2}, {"version": 2, "rename": ["payment", "pruned"]}])
+def test_a_pause_does_not_excuse_that_dependant_after_an_edit_of_the_work_and_the_removal_of_once(edit):
+    edits = (8, "edit", edit), (8, "edit", {"removes_once": True})
+    steps = (7, "trigger", "payment", False), *edits, (8, "pause", "payment"), (60, "resume", False)
+    assert counts_of(daily(*steps, traits=["has_receipt"]))["due periods: outstanding"] == 1
+
+
 @pytest.mark.parametrize("module", [bank, timetable])
 def test_the_bank_imports_no_product_code(module):
     nodes = ast.walk(ast.parse(Path(module.__file__).read_text()))

@@ -210,7 +210,7 @@ def test_other_work_that_a_backfill_holds_back_leaves_no_skip(site):
 
 
 @pytest.mark.parametrize("is_pruned_first", [True, False])
-def test_a_backfill_prints_the_command_for_a_dependant_that_retention_holds_back(site, is_pruned_first):
+def test_retention_does_not_hold_back_the_dependant_of_a_period_that_was_left_out(site, is_pruned_first):
     deploy(
         site,
         [
@@ -226,10 +226,7 @@ def test_a_backfill_prints_the_command_for_a_dependant_that_retention_holds_back
     output = site.follow(warning, "backfill")
     site.prune(40.1)
     site.drain()
-    assert "the dependant demo/tick may not run for 1 of the occurrences" in output
-    assert site.launched["tick"] == [23]
-    site.follow(output, "backfill")
-    site.drain()
+    assert "may not run" not in output
     assert site.launched["tick"] == [23, 30]
 
 

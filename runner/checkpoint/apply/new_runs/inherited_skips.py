@@ -10,7 +10,7 @@ from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
-from fencepost.runner.checkpoint.apply.outstanding import heirs_of
+from fencepost.runner.checkpoint.apply.outstanding import heirs_of, leads_to_required, mark_record
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     is_inherited,
 )
 from fencepost.runner.checkpoint.states.outstanding import KEPT
-from fencepost.runner.checkpoint.tables import coverage, outstanding, predecessors
+from fencepost.runner.checkpoint.tables import coverage, outstanding, predecessors, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, After
 
@@ -89,6 +89,28 @@ def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
         if not coverage.recorded_times(commit.tables, dependant.schedule_id, span_ms, 1, newest=False):
             awaits_kept = skip.retained_from_ms == KEPT
             insert_skip(commit, dependant, (*span_ms, skip.count), NOT_SUCCEEDED, awaits_kept=awaits_kept)
+
+
+def record_for_required(commit: Commit, schedule: Schedule, at_ms: int, *, includes_paused: bool = False) -> None:
+    """Make the required work down a chain outstanding, because a skip of its upstream stands for a period without a run.
+
+    Unlike a copy, this reaches dependants that did not follow that time. They were due at another time of the period.
+    """
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
+        is_stopped = dependant.spec.shadow or dependant.reached_max_runs or not (dependant.enabled or includes_paused)
+        if is_stopped or not leads_to_required(commit, dependant):
+            continue
+        if queries.run_or_skip_at(commit.tables, dependant.schedule_id, at_ms) is None:
+            insert_skip(commit, dependant, (at_ms, at_ms, 1), NOT_SUCCEEDED, awaits_kept=True)
+        mark_if_required(commit, dependant, at_ms)
+        record_for_required(commit, dependant, at_ms, includes_paused=includes_paused)
+
+
+def mark_if_required(commit: Commit, schedule: Schedule, at_ms: int) -> None:
+    """Make a single skip of required work outstanding, although a pause has excused it."""
+    skip = commit.cache.skip_at(schedule.schedule_id, at_ms)
+    if skip is not None and skip.count == 1 and skip.outstanding_revision is None and schedule.spec.is_required:
+        mark_record(commit, schedule, skip)
 
 
 def _latest_due_ms(commit: Commit, schedule: Schedule, skip: SkipRange) -> int:

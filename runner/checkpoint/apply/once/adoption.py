@@ -15,11 +15,15 @@ from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once import holders, recording, retention
 from fencepost.runner.checkpoint.apply.once.adopted_successes import Source, adopt_successes
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates
+from fencepost.runner.schedule_spec import After
 
 MAX_PER_APPLY: Final = 1_000
 """The runs of one state that an apply reads. Schedules that have only successes take no share, and others at least one."""
@@ -69,16 +73,33 @@ def _share(budget: int, schedules: int) -> int:
 
 
 def _record_unread(commit: Commit, source: Schedule, once: Once, unread: list[tuple[date, int]]) -> None:
-    """Make everything up to the newest unread or pruned record possibly held."""
+    """Make everything up to the newest unread, pruned or lost record possibly held."""
     if source.pruned_before_ms is not None:
         unread.append((day_at(commit, source, source.pruned_before_ms).day, source.pruned_before_ms))
     if manual_ms := retention.pruned_manual_ms(commit, source):
         unread.append((day_at(commit, source, manual_ms, is_manual=True).day, manual_ms))
+    if lost_ms := _lost_upstream_ms(commit, source):
+        unread.append((day_at(commit, source, lost_ms).day, lost_ms))
     if unread:
         day, until_ms = max(unread)
         recording.put_possible(commit, source, once.id, (0, until_ms), Dates(date.min, day))
     for span_ms in source.early_spans_ms:
         recording.put_possible(commit, source, once.id, span_ms, recording.dates_between(commit, source, *span_ms))
+
+
+def _lost_upstream_ms(commit: Commit, source: Schedule) -> int:
+    """Return the latest time for which an upstream may have started a dependant before a restore; 0 if there is none.
+
+    The dependant's own history does not show that, because only the first schedule of a chain records lost times.
+    """
+    restored_ms = commit.head.restored_ms
+    if restored_ms is None or not commit.has(Feature.ONCE_ACROSS_EDITS):
+        return 0
+    if not isinstance(source.spec.trigger, After) or coverage_of(source).created_ms > restored_ms:
+        return 0
+    root = coverage.root_of(commit.tables, source)
+    times_ms = coverage.recorded_times(commit.tables, root.schedule_id, (0, restored_ms), 1, newest=True)
+    return max([min(root.pruned_before_ms or 0, restored_ms), *times_ms])
 
 
 def _adopt_runs(commit: Commit, source: Schedule, once: Once, limit: int) -> list[tuple[date, int]]:

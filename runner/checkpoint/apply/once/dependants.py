@@ -12,9 +12,10 @@ from fencepost.models.common import Launch
 from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.runner.checkpoint.apply import outstanding
 from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
-from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies, record_for_required
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
@@ -90,6 +91,8 @@ def _decide(commit: Commit, dependant: Schedule, waiting: Run | SkipRange | None
     elif (unrun := next((each for each in others if _can_be_backfilled(commit, dependant, each)), None)) is not None:
         # With two occurrences that a backfill runs, the period could get both.
         outstanding.mark_record(commit, dependant, unrun)
+        if commit.has(Feature.ONCE_ACROSS_EDITS):
+            record_for_required(commit, dependant, _time_of(unrun))
         _close(commit, dependant, waiting)
     else:
         _replace_with_outstanding(commit, dependant, waiting, settled.at_ms)
@@ -129,10 +132,14 @@ def _has_manual_success(commit: Commit, dependant: Schedule, period: Dates) -> b
     return False
 
 
-def _can_be_backfilled(commit: Commit, dependant: Schedule, record: Run | SkipRange) -> bool:
+def _time_of(record: Run | SkipRange) -> int:
     at_ms = record.first_ms if isinstance(record, SkipRange) else record.scheduled_for_ms
     assert at_ms is not None, "it is an occurrence"
-    verdict = coverage.classify(commit.tables, commit.head, dependant, at_ms, version=commit.version)
+    return at_ms
+
+
+def _can_be_backfilled(commit: Commit, dependant: Schedule, record: Run | SkipRange) -> bool:
+    verdict = coverage.classify(commit.tables, commit.head, dependant, _time_of(record), version=commit.version)
     return verdict.launch is Launch.NEVER
 
 

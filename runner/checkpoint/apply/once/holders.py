@@ -6,10 +6,12 @@ from msgspec.structs import replace
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run, due_ms
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import once as rules
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, was_left_out
 from fencepost.runner.checkpoint.states.once import Holding, Stamp
-from fencepost.runner.checkpoint.tables import period_records, queries
+from fencepost.runner.checkpoint.tables import coverage, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import local_date, period_dates
 from fencepost.runner.params import default_target
@@ -27,11 +29,27 @@ def new_stamp(commit: Commit, schedule: Schedule, at_ms: int, *, is_manual: bool
         return None
     day, is_guess = day_at(commit, schedule, at_ms, is_manual=is_manual)
     current = schedule.spec.once or None
-    once = (None if is_manual else _former_once(schedule, day, is_guess=is_guess)) or current
+    former = None if is_manual else _former_once(schedule, day, is_guess=is_guess)
+    once = former or current
     if once is None:
         return None
     stamp = Stamp(day, (once,), created_under=once, is_guess=is_guess)
+    if former is None and not is_manual and _predates_periods(commit, schedule, at_ms):
+        stamp = replace(stamp, created_under=None)
     return stamp if current is None else rules.with_check(stamp, current)
+
+
+def _predates_periods(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether a time precedes both the current calendar and the current `once`.
+
+    It may then be one day of a job that has since become monthly, however late a backfill or an upstream creates its run.
+    """
+    history = rules.history_of(schedule)
+    if history is None or at_ms > history.since_ms or not commit.has(Feature.ONCE_ACROSS_EDITS):
+        return False
+    root = coverage.root_of(commit.tables, schedule)
+    covered = coverage_of(root)
+    return covered.created_ms < at_ms <= covered.retimed_ms and not was_left_out(root, at_ms)
 
 
 def _former_once(schedule: Schedule, day: date, *, is_guess: bool) -> Once | None:

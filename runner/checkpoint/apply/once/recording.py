@@ -120,7 +120,7 @@ def note_change(commit: Commit, run: Run, stamp: Stamp) -> None:
 def record_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
     """Note occurrences that have just been skipped without a run. A manual run may have done their work."""
     if skip.reason == RESTORED:
-        _record_lost_dependants(commit, schedule, (skip.first_ms, skip.last_ms))
+        record_lost_dependants(commit, schedule, (skip.first_ms, skip.last_ms))
     once = schedule.spec.once
     if not once:
         return
@@ -130,12 +130,12 @@ def record_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
         put_possible(commit, schedule, once.id, (skip.first_ms, skip.last_ms), dates)
 
 
-def _record_lost_dependants(commit: Commit, schedule: Schedule, span_ms: tuple[int, int]) -> None:
+def record_lost_dependants(commit: Commit, schedule: Schedule, span_ms: tuple[int, int]) -> None:
     """Make a span possibly held all the way down a chain. A run that a restore lost may have started its dependants."""
     for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
         if once := dependant.spec.once:
             put_possible(commit, dependant, once.id, span_ms, dates_between(commit, dependant, *span_ms))
-        _record_lost_dependants(commit, dependant, span_ms)
+        record_lost_dependants(commit, dependant, span_ms)
 
 
 def dates_between(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int) -> Dates:

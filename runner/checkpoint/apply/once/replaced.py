@@ -32,8 +32,10 @@ def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) ->
         )
         # A tombstone has no target, so the definition that revives it stands in.
         former = stored.spec if stored.deleted_ms is None else replace(spec, once=once)
-        for day, work in _manual_runs(commit, stored, once, dates):
-            if work == holders.work_of_occurrence(former, day):
+        for day, work, replaces_ms in _manual_runs(commit, stored, once, dates):
+            # An earlier edit may have changed the work since the run was triggered.
+            was_own_work = replaces_ms is not None and commit.has(Feature.ONCE_ACROSS_EDITS)
+            if was_own_work or work == holders.work_of_occurrence(former, day):
                 found.append(Replaced(once, day))
     by_period: dict[Dates, Replaced] = {}
     for each in found:
@@ -43,14 +45,16 @@ def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) ->
     return latest_first if has_named_periods else latest_first[:1]
 
 
-def _manual_runs(commit: Commit, stored: Schedule, once: Once, dates: Dates) -> Iterator[tuple[date, str | None]]:
-    """Yield the date and work of each manual run that holds a period of these dates, or waits for its permit."""
+def _manual_runs(
+    commit: Commit, stored: Schedule, once: Once, dates: Dates
+) -> Iterator[tuple[date, str | None, int | None]]:
+    """Yield the date, work and `replaces_ms` of each manual run that holds a period of these dates, or waits for its permit."""
     for record in period_records.within(commit.cache.db, stored.spec.namespace, once.id, dates):
         if record.is_holder and not record.is_scheduled:
-            yield date.fromisoformat(record.last_day), record.work
+            yield date.fromisoformat(record.last_day), record.work, record.replaces_ms
     waiting_ids = nearby_runs.oldest_and_newest(commit.tables, stored.schedule_id, RunState.PENDING)
     waiting_ids += nearby_runs.oldest_and_newest(commit.tables, stored.schedule_id, RunState.ACTIVE)
     for run in queries.runs_by_id(commit.tables, waiting_ids):
         stamp = rules.stamp_of(run)
         if run.scheduled_for_ms is None and stamp is not None:
-            yield stamp.day, holders.work_of_run(commit, run, stamp)
+            yield stamp.day, holders.work_of_run(commit, run, stamp), stamp.replaces_ms

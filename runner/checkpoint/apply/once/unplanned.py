@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import record_for_required
 from fencepost.runner.checkpoint.apply.once import holders, skips
 from fencepost.runner.checkpoint.apply.once.local_days import day_at
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -38,7 +39,12 @@ def _schedule_of(commit: Commit, holder: PeriodRecord) -> Schedule | None:
     """Return the schedule that has the holder's work now; None if it was deleted without a successor."""
     owner = once_ids.live_owner(commit.tables, holder.namespace, holder.once_id)
     schedule = commit.cache.schedule(holder.schedule_id if owner is None else owner[0])
-    return None if schedule is None or schedule.deleted_ms is not None else schedule
+    if schedule is not None and schedule.deleted_ms is None:
+        return schedule
+    if not commit.has(Feature.ONCE_ACROSS_EDITS):
+        return None
+    successor_id = once_ids.former_owner_id(commit.tables, holder.namespace, holder.once_id)
+    return None if successor_id is None else commit.cache.schedule(successor_id)
 
 
 def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) -> bool:
@@ -64,6 +70,8 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
     record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
     if record is None:
         skips.skip_held_occurrence(commit, schedule, at_ms, "materialise", None, utc_offset_s)
+        if is_retimed and commit.has(Feature.ONCE_ACROSS_EDITS):
+            record_for_required(commit, schedule, at_ms)  # a dependant with a new upstream does not follow that time
     elif isinstance(record, SkipRange) and _is_left_by_pause(record):
         commit.finished_runs.append(skips.replace_range(commit, schedule, record))
     return True

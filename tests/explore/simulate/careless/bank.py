@@ -225,15 +225,13 @@ class Bank:
         for local in earlier:
             if new.timetable.has_date_in(new.unit, period_of(new.unit, local.date())):
                 is_warned = any(_is_named_in(each, local) for each in warnings)
-                # A time in lost history is recorded at once, and so within a pause.
-                is_promised = is_first and is_declared and not (self.counts["restores"] and account in self._paused)
                 yield Due(
                     account,
                     local,
                     new.unit,
                     is_omitted=True,
                     is_warned=is_warned,
-                    is_promised=is_promised,
+                    is_promised=is_first and is_declared,
                     is_excused=is_excused,
                 )
                 is_first = False
