@@ -164,6 +164,7 @@ class Runner:
                 resources=contact.resources,
                 host=contact.host,
                 namespaces=contact.namespaces,
+                declared=contact.declared,
             )
             for contact in (owned.workers if owned is not None else ())
             if not (contact.leaves and contact.takes_nothing)  # it has shut down, and awaits eviction

@@ -32,6 +32,7 @@ from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Poll, Stop
+from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
@@ -91,6 +92,7 @@ class Worker:
         host_id: str | None = None,
         own_pod: WorkerPod | None = None,
         left_out: LeftOut | None = None,
+        declared: Declarations | None = None,
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
@@ -120,7 +122,7 @@ class Worker:
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
-            abilities=Abilities(pools, serves, tasks, users, code_version, host_id, left_out, own_pod),
+            abilities=Abilities(pools, serves, tasks, users, code_version, host_id, left_out, own_pod, declared),
             ledger=ledger,
             admission=admission,
             incarnation=me,

@@ -958,6 +958,27 @@ components:
           description: a task gave up without a result, but work that it had started may have completed. `result`
             is then `succeeded`, so that every release guards its rerun.
           type: boolean
+    Declarations:
+      description: What a worker found when it imported its tasks. For messages only.
+      type: object
+      required: []
+      properties:
+        schedules:
+          description: the NAMESPACE/NAME of each `fencepost.schedule(...)`, not validated.
+          type: array
+          items:
+            type: string
+            maxLength: 200
+          maxItems: 1000
+          default: []
+        modules:
+          description: the modules that `apply --tasks` would need.
+          type: array
+          items:
+            type: string
+            maxLength: 200
+          maxItems: 20
+          default: []
     Endpoint:
       description: The destination of a webhook or remote job, as configured at the time of this attempt.
       type: object
@@ -2013,6 +2034,9 @@ components:
         pod:
           description: present if it runs in Kubernetes.
           $ref: '#/components/schemas/WorkerPod'
+        declared:
+          description: present if its code declares schedules, and only if `since` is 0.
+          $ref: '#/components/schemas/Declarations'
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'

@@ -11160,6 +11160,7 @@ components:
       - missing
       - survey
       - untracked_pods
+      - unapplied
       - redirected
       - runs
       - waiting_pools
@@ -11300,6 +11301,13 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/UntrackedPodForm'
+        unapplied:
+          description: see `WorkersForm`; null unless this voter is the owner.
+          type:
+          - array
+          - 'null'
+          items:
+            $ref: '#/components/schemas/UnappliedForm'
         redirected:
           description: workers that keep polling this voter although another one is the owner.
           type: array
@@ -11979,6 +11987,30 @@ components:
         rerun_withdrawn:
           description: its latest rerun was withdrawn before it started.
           type: boolean
+    UnappliedForm:
+      description: The schedules of a namespace that workers' code declares, and that nobody has ever applied.
+      type: object
+      required:
+      - namespace
+      - count
+      - names
+      - modules
+      properties:
+        namespace:
+          type: string
+        count:
+          description: how many there are.
+          type: integer
+        names:
+          description: the first ones.
+          type: array
+          items:
+            type: string
+        modules:
+          description: the task modules of a worker that declares the first.
+          type: array
+          items:
+            type: string
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
         and the reason.
@@ -12826,6 +12858,7 @@ components:
       - survey
       - truncated
       - untracked_pods
+      - unapplied
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -12887,6 +12920,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UntrackedPodForm'
+        unapplied:
+          description: declared schedules that nobody has applied; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/UnappliedForm'
     Problem:
       description: RFC 9457.
       type: object

@@ -25,6 +25,7 @@ TITLES: Final = {
     "long_wait": "long waits for a slot",
     "mixed_restores": "voters from different restores",
     "more_problems": "further problems",
+    "never_applied": "declared schedules that were never applied",
     "no_console": "no working console",
     "no_owner": "a cluster without an owner",
     "no_workers": "no connected worker",

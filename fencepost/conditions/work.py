@@ -10,9 +10,12 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, s
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
-from fencepost.models.wording import abbreviate, plural
+from fencepost.models.wording import abbreviate, plural, printable
+from fencepost.worker.protocol.declarations import MAX_DECLARED
 
 QUOTA_WARNING: Final = 0.8
+DEPLOYMENT_S: Final = 3_600.0
+"""How long a deployment may take from its first new worker to its apply."""
 _PLAIN_EXAMPLE: Final = re.compile(r"[^:]*(:[\w:-]+)?", re.ASCII)
 """A schedule, or a job whose ID no chat service turns into a link. Callers choose job IDs freely."""
 _LISTS: Final = {
@@ -21,6 +24,7 @@ _LISTS: Final = {
     "held_up": "failing endpoints",
     "rollback_reports": "workers that report a rollback",
     "untracked_pods": "untracked pods",
+    "unapplied": "namespaces with schedules that were never applied",
     "calendars": "calendars that end soon",
     "retrying": "schedules that are being retried",
     "killed_processes": "schedules whose background processes were killed",
@@ -272,6 +276,33 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
             f" A job that was removed by {each.removed_until} runs again if it is submitted again."
         )
         yield Finding(cause, namespace=each.namespace)
+
+
+@catalog.define(
+    "never_applied",
+    "warning",
+    subject="namespace",
+    cause="Every connected worker of a credential has imported a `fencepost.schedule(...)` that nobody has ever applied,"
+    f" so it does not run. Each worker reports its first {MAX_DECLARED:,} declarations.",
+    next_step="Run `fencepost apply --tasks MODULE`. To keep a schedule from running in this cluster, apply it with"
+    " `enabled=False`.",
+    notify_after_s=DEPLOYMENT_S,
+)
+def _never_applied(status: StatusForm) -> Iterator[Finding]:
+    for each in status.unapplied or ():
+        namespace = printable(each.namespace)  # no apply has validated these names
+        names = ", ".join(f"{namespace}/{printable(name)}" for name in each.names)
+        if each.count > len(each.names):
+            names += f" and {each.count - len(each.names):,} more"
+        options = " ".join(f"--tasks {printable(module)}" for module in each.modules or ["MODULE"])
+        yield Finding(
+            f"Declared in the workers' code, but never applied, so not running: {names}.",
+            namespace=namespace,
+            next_step=f"Add `fencepost apply {options}` to the deployment, and run it.",
+            count=each.count,
+            size=each.count,
+            names=names,
+        )
 
 
 @catalog.define(

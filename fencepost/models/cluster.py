@@ -19,6 +19,7 @@ from fencepost.models.conditions import (
     QuotaForm,
     RetryingForm,
     SurveyForm,
+    UnappliedForm,
     UnresolvedHostForm,
     UnsuccessfulJobsForm,
     UntrackedPodForm,
@@ -287,6 +288,7 @@ class WorkersForm(Struct, frozen=True):
         survey: null until this owner has completed one.
         rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
         untracked_pods: job pods whose attempt is not on record; long lists are truncated.
+        unapplied: declared schedules that nobody has applied; long lists are truncated.
         truncated: the names of the incomplete lists.
     """
 
@@ -302,6 +304,7 @@ class WorkersForm(Struct, frozen=True):
     survey: SurveyForm | None = None
     truncated: list[str] = []
     untracked_pods: list[UntrackedPodForm] = []
+    unapplied: list[UnappliedForm] = []
 
 
 class FreezeForm(Struct, frozen=True):
@@ -337,6 +340,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         missing: see `WorkersForm`; null unless this voter is the owner.
         survey: see `WorkersForm`; null unless this voter is the owner.
         untracked_pods: see `WorkersForm`; null unless this voter is the owner.
+        unapplied: see `WorkersForm`; null unless this voter is the owner.
         redirected: workers that keep polling this voter although another one is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
@@ -403,6 +407,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     missing: list[str] | None = None
     survey: SurveyForm | None = None
     untracked_pods: list[UntrackedPodForm] | None = None
+    unapplied: list[UnappliedForm] | None = None
     redirected: list[str] = []
     runs: dict[str, int]
     waiting_pools: list[str]

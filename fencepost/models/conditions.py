@@ -279,6 +279,21 @@ class UntrackedPodForm(Struct, frozen=True):
     is_deleted: bool
 
 
+class UnappliedForm(Struct, frozen=True):
+    """The schedules of a namespace that workers' code declares, and that nobody has ever applied.
+
+    Attributes:
+        count: how many there are.
+        names: the first ones.
+        modules: the task modules of a worker that declares the first.
+    """
+
+    namespace: str
+    count: int
+    names: list[str]
+    modules: list[str]
+
+
 class LeftoverWorkForm(Struct, frozen=True):
     """The runs of a task whose function has finished, but which wait for work that it started.
 

@@ -1,5 +1,6 @@
 """Text fragments that servers and clients share."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -29,6 +30,11 @@ def format_duration(seconds: float) -> str:
 def abbreviate(names: Sequence[str]) -> str:
     """Join the first few names and count the rest."""
     return ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else "")
+
+
+def printable(name: str) -> str:
+    """Return a name that is safe in chat messages and mail headers."""
+    return re.sub(r"[^\w.$-]", "?", name, flags=re.ASCII)
 
 
 def describe_attempt_end(state: str, reason: str | None, *, exit_code: int | None, http_status: int | None) -> str:

@@ -121,7 +121,7 @@ def run(
         warn_if_django_is_not_set_up()
         if not tasks:  # user code may rely on the collector to close connections and files
             raise_gc_threshold()
-        setup = WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over)
+        setup = WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over, modules=modules)
         return _serve(setup, file_to_reload, probes)
 
 

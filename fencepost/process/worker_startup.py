@@ -5,13 +5,14 @@ import io
 import os
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sized
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence, Sized
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
 
+from fencepost.client.application.declared_schedules import declared_names
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.worker_variables import DATA_VARIABLE
@@ -45,6 +46,7 @@ from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.recovery import stuck_tasks
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
+from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.unused_instances import UnusedInstances
@@ -64,6 +66,7 @@ class WorkerSetup:
         scope: what stops together with this process.
         hands_over: at a shutdown, leave the work that survives it to the next incarnation.
         restart: drains the worker, for a given reason, and then exits its process; None for an embedded worker.
+        modules: those that `--tasks` or the configuration names.
     """
 
     config: WorkerConfig
@@ -76,6 +79,7 @@ class WorkerSetup:
     hands_over: bool = False
     restart: Callable[[Worker, str], None] | None = None
     lifespans: Lifespans = field(default_factory=Lifespans)
+    modules: Sequence[str] = ()
 
 
 @asynccontextmanager
@@ -202,6 +206,7 @@ def _open_engines(setup: WorkerSetup, in_process: TaskEngine, others: Mapping[st
 def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, pods: PodEngine | None) -> Worker:
     config, ledger, folder, clock = setup.config, setup.ledger, setup.folder, setup.clock
     randomness = SystemRandom()
+    declared = declared_names()
     unused = unused_output = siblings = None
     if config.copies:
         unused = UnusedInstances(folder, ledger, admission.as_instance, clock, randomness, config.timing)
@@ -224,6 +229,7 @@ def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, 
         host_id=config.host_id,
         own_pod=find_own_pod(socket.gethostname()),
         left_out=left_out(),
+        declared=Declarations.within_limits(declared, setup.modules) if declared else None,
         hands_over=setup.hands_over,
         host=setup.host,
         pods=pods,

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from fencepost.worker.protocol import Held
+from fencepost.worker.protocol.declarations import NO_DECLARATIONS, Declarations
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.resources import Resources
@@ -47,6 +48,7 @@ class Contact:
         code_version: as in its poll, or else its incarnation.
         host, pod: as in its poll.
         left_out: as in its poll; None on Linux.
+        declared: as in the latest poll of its process that had any.
         adopting: the attempts that its poll asks to adopt; None if it cannot adopt any.
         update_number: the number of the later message that set `slots`, `reserve` and `taken`; 0 if the poll did.
         reported: the attempts that this message names. Like those in `held`, they are accounted for in `slots`.
@@ -84,6 +86,7 @@ class Contact:
     host: str | None = None
     pod: WorkerPod | None = None
     left_out: LeftOut | None = None
+    declared: Declarations = NO_DECLARATIONS
     resources: Resources | None = None
     adopting: frozenset[AttemptKey] | None = None
     update_number: int = 0

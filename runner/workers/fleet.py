@@ -10,6 +10,7 @@ from msgspec import UNSET
 from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
 from fencepost.models.definitions import RetryBody, ScheduleBody
 from fencepost.models.jobs import JobBody
+from fencepost.models.wording import printable
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
@@ -178,7 +179,7 @@ class Fleet:
         allowed = [each for each in capable if each.may_allow(user)]
         if user is not None and not allowed:
             fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
-            name = _printable(user)
+            name = printable(user)
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
         undrained = self._undrained(allowed)
         if not undrained:
@@ -203,13 +204,8 @@ def _platform_reason(workers: Sequence[Contact], task: str | None = None) -> str
     for each in workers:
         if each.left_out is not None and (task is None or task in each.left_out.tasks):
             work = "commands need" if task is None else f"the isolated task {task} needs"
-            return f"{work} Linux, and worker {each.worker} runs on {_printable(each.left_out.system)}"
+            return f"{work} Linux, and worker {each.worker} runs on {printable(each.left_out.system)}"
     return None
-
-
-def _printable(name: str) -> str:
-    """Return a name that is safe in chat messages and mail headers."""
-    return re.sub(r"[^\w.$-]", "?", name, flags=re.ASCII)
 
 
 def _names(workers: Sequence[Contact]) -> str:

@@ -20,6 +20,7 @@ from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.runner.workers.offers import OfferBook
 from fencepost.runner.workers.worker_groups import ConnectedWorkers, WorkerGroup, WorkerGroups
 from fencepost.worker.protocol import MAX_ITEMS, Binding, Held, Poll, Reports, SlotUpdate
+from fencepost.worker.protocol.declarations import NO_DECLARATIONS, Declarations
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, Taken
 from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, supported_extensions
@@ -53,6 +54,7 @@ class WorkerContact:
         slot_limits: its slot limits, if reported.
         taken: its occupied slots.
         namespaces: its credential's namespaces; None for all.
+        declared: the schedules that its code declares.
     """
 
     name: str
@@ -67,6 +69,7 @@ class WorkerContact:
     host: str | None = None
     resources: Resources | None = None
     namespaces: frozenset[str] | None = None
+    declared: Declarations = NO_DECLARATIONS
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,6 +226,7 @@ class WorkerRegistry:
             host=poll.host,
             pod=poll.pod or None,
             left_out=poll.left_out or None,
+            declared=poll.declared or (NO_DECLARATIONS if same is None else same.declared),
             resources=poll.resources,
             adopting=_adopting(poll),
             update_number=0 if overtaking is None else overtaking.update_number,

@@ -36,6 +36,7 @@ from fencepost.worker.protocol import (
     Stop,
     kind_of,
 )
+from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.offers import MAX_OFFERS
@@ -113,6 +114,7 @@ class Abilities(NamedTuple):
     host: str | None = None
     left_out: LeftOut | None = None
     pod: WorkerPod | None = None
+    declared: Declarations | None = None
 
 
 class Capacity(NamedTuple):
@@ -158,7 +160,7 @@ class Poller:
         adopter: Adopter | None = None,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
-        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod = abilities
+        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod, self._declared = abilities
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -430,6 +432,7 @@ class Poller:
             sightings=sightings,
             left_out=self._left_out or UNSET,
             pod=self._pod or UNSET,
+            declared=self._declared if self._declared and since == 0 else UNSET,
         )
 
     def _max_offered(self) -> int:

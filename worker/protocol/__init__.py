@@ -17,6 +17,7 @@ from fencepost.worker.protocol.claims import NOTIFICATION_PREFIX as NOTIFICATION
 from fencepost.worker.protocol.claims import Binding as Binding
 from fencepost.worker.protocol.claims import Claim as Claim
 from fencepost.worker.protocol.claims import Id as Id
+from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.left_out import LeftOut
@@ -124,6 +125,7 @@ class Poll(Struct, frozen=True):
         sightings: other workers' pods and remote jobs that it has found; None if it cannot adopt any.
         left_out: present if it runs outside Linux.
         pod: present if it runs in Kubernetes.
+        declared: present if its code declares schedules, and only if `since` is 0.
     """
 
     version: Count
@@ -154,6 +156,7 @@ class Poll(Struct, frozen=True):
     sightings: Annotated[list[Sighting], Meta(max_length=MAX_ADOPTIONS)] | None = None
     left_out: LeftOut | UnsetType = UNSET
     pod: WorkerPod | UnsetType = UNSET
+    declared: Declarations | UnsetType = UNSET
 
 
 class Stop(Struct, frozen=True):

@@ -82,6 +82,11 @@ def declared_entries() -> list[tuple[Path, int, dict[str, Any]]]:
     return [(path, line, json.loads(text)) for path, line, text in entries]
 
 
+def declared_names() -> list[str]:
+    """Return the NAMESPACE/NAME of each declaration, as it was given."""
+    return [str(each.name) for each in _declarations]
+
+
 def _encode(table: Mapping[str, object]) -> str:
     """Return a table as JSON, or raise TypeError or ValueError. No owner checks its bytes, so their task must be known."""
     converted = with_durations(table)

@@ -232,6 +232,19 @@ def by_former_name(db: sqlite3.Connection, names: Collection[FullName]) -> dict[
     return found
 
 
+def never_used(db: sqlite3.Connection, names: Iterable[FullName]) -> set[FullName]:
+    """Return those names that no row has or once had, tombstones included."""
+    query = (
+        "SELECT value FROM json_each(?) WHERE NOT EXISTS (SELECT 1 FROM schedules WHERE namespace = ? AND name = value)"
+    )
+    absent = {
+        (namespace, name)
+        for namespace, each in _by_namespace(names)
+        for (name,) in db.execute(query, (json.dumps(each), namespace))
+    }
+    return absent.difference(by_former_name(db, absent))
+
+
 def tombstones_after(db: sqlite3.Connection, upstreams: Iterable[FullName]) -> list[Schedule]:
     """Return the deleted schedules that ran after one of these names, with one query per namespace."""
     query = (

@@ -219,7 +219,7 @@ def _unlisted_conditions(work: WorkReader, unresolved: UnresolvedSearch) -> Iter
 
 def _undecided(management: Management, status: StatusForm) -> set[str]:
     """Return the conditions whose absence from this status proves nothing."""
-    undecided = {"stranded", "long_wait", "calendar_ending"} if status.survey is None else set()
+    undecided = {"stranded", "long_wait", "calendar_ending", "never_applied"} if status.survey is None else set()
     if not management.failures.is_complete:
         undecided |= {"task_failing", "worker_failing"}
     if status.clock != "ok":  # a wrong clock would make these expire

@@ -20,6 +20,7 @@ from fencepost.runner.ports import Node
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import OutputPiece, StreamName
 from fencepost.worker.protocol.adoption import Sighting
+from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -91,6 +92,11 @@ class Contact(Protocol):
     @property
     def host(self) -> str | None:
         """The name or instance ID of its host, if it reports one."""
+        ...
+
+    @property
+    def declared(self) -> Declarations:
+        """The schedules that its code declares."""
         ...
 
     @property

@@ -42,6 +42,7 @@ from fencepost.runner.management.api.permissions import may_access, may_read_out
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
+from fencepost.runner.management.api.unapplied import unapplied_forms
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
@@ -105,6 +106,8 @@ def workers_form(
         RollbackForm(name, report.evidence.kind, format_timestamp(report.detected_ms))
         for name, report in cap.first("rollback_reports", sorted(owner.rollback_reports().items()))
     ]
+    connected = set(owner.fleet().worker_names())
+    unapplied = unapplied_forms(db, (each for each in owner.workers() if each.name in connected))
     lost, survey = alerts.logged_subjects(db, "worker_out_of_contact"), owner.last_survey()
     surveyed = None if survey is None else measurements.survey_form(survey, principal)
     return WorkersForm(
@@ -117,6 +120,7 @@ def workers_form(
         stranded=stranded,
         rollback_reports=reports,
         untracked_pods=cap.first("untracked_pods", _untracked_pod_forms(owner, principal)),
+        unapplied=cap.first("unapplied", (each for each in unapplied if may_access(principal, each.namespace))),
         missing=[name for name in unseen if name in lost],
         survey=surveyed and replace(surveyed, calendars=cap.first("calendars", surveyed.calendars)),
         truncated=sorted(cap.truncated),
