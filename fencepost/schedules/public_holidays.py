@@ -11,6 +11,8 @@ MAX_YEARS: Final = 100
 YEARS: Final = range(1970, 9996)
 
 _YEAR_RANGE: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
+_PAYMENT_SYSTEMS: Final = frozenset({"XECB", "ECB", "TAR", "XFED", "FED", "USNY"})
+"""Two systems, with their aliases. The other markets are exchanges, whose trading days differ from the banks' business days."""
 
 
 def parse_years(text: str) -> range:
@@ -54,10 +56,8 @@ def holidays_file_text(code: str, subdivision: str | None, years: range) -> str:
     region = code if subdivision is None else f"{code}, {subdivision}"
     title = f"{'Market' if is_market else 'Public'} holidays ({region}) from {years[0]} to {years[-1]}"
     head = [f"# {title}, generated with holidays {package.__version__}."]
-    if not is_market:
-        head.append(
-            "# Banks may close on other days. For payments, use a market code such as XECB, or your bank's list."
-        )
+    if code not in _PAYMENT_SYSTEMS:
+        head.append("# Banks may close on other days. For payments, use XECB (euro), XFED (US) or your bank's list.")
     holidays = [(day, name) for day, name in sorted(found.items()) if day.year in years]
     lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in holidays]
     return "\n".join([*head, "dates = [", *lines, "]"])

@@ -32,6 +32,8 @@ MAX_ENTRIES: Final = {"pool": MAX_POOLS, "schedule": MAX_SCHEDULES, "endpoint": 
 
 B = TypeVar("B", bound=Struct)
 
+_PLACEHOLDER_TRIGGER: Final = {"cron": "0 0 * * *"}
+"""No other setting conflicts with it, so it causes no error of its own."""
 _NAME_KEYS: Final = ("namespace", "name", "pool", "after")
 _STRING_MAP_PATHS: Final = (("command", "env"), ("headers",))
 _PLAIN_LABEL: Final = re.compile(r"[a-z0-9._/ -]{1,129}")
@@ -210,7 +212,7 @@ def _with_placeholders(schedule: object) -> object:
         return None
     triggers = schedule.keys() & TRIGGER_KEYS
     rest = {key: value for key, value in schedule.items() if len(triggers) == 1 or key not in triggers}
-    complete = {"namespace": "a", "name": "a", **({} if len(triggers) == 1 else {"every": "1h"}), **rest}
+    complete = {"namespace": "a", "name": "a", **({} if len(triggers) == 1 else _PLACEHOLDER_TRIGGER), **rest}
     return None if complete.keys() == schedule.keys() else complete
 
 

@@ -76,12 +76,12 @@ def validate(body: ApplyBody, now_ms: int) -> tuple[Report, list[str]]:
         f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined_references(body)
     ]
     warnings = [*expired, *calendar_warnings(specs, now_ms), *filter(None, map(target_warning, specs)), *undefined]
-    return Report(rows, warnings), _definition_notes([*specs, *map(rule_spec, body.notify)], now_ms)
+    return Report(rows, warnings), _definition_notes(body, specs, now_ms)
 
 
-def _definition_notes(specs: Sequence[ScheduleSpec], now_ms: int) -> list[str]:
+def _definition_notes(body: ApplyBody, specs: Sequence[ScheduleSpec], now_ms: int) -> list[str]:
     """Return the notes that a cluster without schedules would give on valid definitions."""
-    steps = collect_notes(specs, {}, now_ms)
+    steps = collect_notes([*specs, *map(rule_spec, body.notify)], {}, now_ms, [each.name for each in body.calendars])
     try:
         while True:
             next(steps)

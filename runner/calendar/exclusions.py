@@ -109,17 +109,24 @@ def differences(excluding: Exclusions, allowing: Exclusions, from_s: int, until_
             from_s = excluding.next_excluded_s(from_s) or until_s
 
 
+def parse_dates(text: str) -> DateRange | None:
+    """Parse a date or a range of dates. Returns None for any other form, and raises BadExpression if it is invalid."""
+    if (match := _RANGE.fullmatch(text)) is None:
+        return None
+    first, last = _parse_date(text, match[1]), _parse_date(text, match[2] or match[1])
+    if last < first:
+        raise _exclusion_error(text, "ends before it starts; check the years and the order of the dates")
+    return DateRange(first, last)
+
+
 def parse_exclusion(text: str) -> Entry:
     """Parse one item of `exclude`: a calendar name, dates or a weekly window. Raises BadExpression if invalid."""
     if len(text) > MAX_CHARS:
         raise _exclusion_error(text, f"has {len(text)} characters; {_EXAMPLES}")
     if match := _NAMED.fullmatch(text):
         return CalendarRef(match[1])
-    if match := _RANGE.fullmatch(text):
-        first, last = _parse_date(text, match[1]), _parse_date(text, match[2] or match[1])
-        if last < first:
-            raise _exclusion_error(text, "ends before it starts; check the years and the order of the dates")
-        return DateRange(first, last)
+    if dates := parse_dates(text):
+        return dates
     if match := _WINDOW.fullmatch(text):
         weekdays = tuple(sorted({day % 7 for day in _parse_weekdays(text, match[1])}))
         if match[2] is None:
@@ -130,6 +137,8 @@ def parse_exclusion(text: str) -> Entry:
                 text, "is an empty window; write the days alone for whole days, or a different end time"
             )
         return WeeklyWindow(weekdays, from_minute, to_minute or DAY_S // 60)
+    if (joined := re.sub(r" *([,-]) *", r"\1", text)) != text and _WINDOW.fullmatch(joined):
+        raise _exclusion_error(text, f"has a space that is not allowed; write {joined}")
     raise _exclusion_error(text, f"is not an exclusion; {_EXAMPLES}")
 
 
@@ -222,7 +231,9 @@ def _parse_date(text: str, written: str) -> int:
     try:
         found = date.fromisoformat(written)
     except ValueError:
-        raise _exclusion_error(text, f"has an invalid date: {written}; {_EXAMPLES}") from None
+        raise _exclusion_error(
+            text, f"has an invalid date: {written}; write year, month and day, such as 2026-12-25"
+        ) from None
     if found.year not in YEARS:
         raise _exclusion_error(text, f"is outside the years {YEARS[0]} to {YEARS[-1]}")
     return found.toordinal() - EPOCH_ORDINAL

@@ -3,6 +3,7 @@
 tests/runner/calendar/vectors.json records where other implementations differ.
 """
 
+import re
 import unicodedata
 from collections.abc import Hashable
 from dataclasses import dataclass
@@ -35,6 +36,7 @@ ALIASES: Final = MappingProxyType(
         "@annually": "0 0 1 1 *",
     }
 )
+_ZONE_SUFFIX: Final = re.compile(r"(.*\S)\s+(UTC|GMT|[A-Za-z]+/[A-Za-z][\w/+-]*)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,9 @@ def parse(text: str) -> Expression:
     except BadExpression as error:
         if translations := translate(text):
             raise BadExpression("cron", f"cron {text!r} {_dialect_advice(translations)}") from error
+        if zoned := _ZONE_SUFFIX.fullmatch(text.strip()):
+            fix = f'write cron = "{zoned[1]}", timezone = "{zoned[2]}"'
+            raise BadExpression("cron", f"cron {text!r} ends with a time zone; {fix}") from error
         raise
 
 

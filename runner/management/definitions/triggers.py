@@ -16,6 +16,7 @@ from fencepost.runner.calendar.exclusions import (
     CalendarRef,
     DateRange,
     compile_exclusions,
+    parse_dates,
     parse_exclusion,
 )
 from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
@@ -217,10 +218,10 @@ def _parse_timestamp(text: str, timezone: str, keys: Keys, key: Key) -> int:
 def _parse_calendar_entry(index: int, position: int, text: str) -> DateRange:
     """Parse entry `position` of calendar `index` as a date or date range, or raise `BadCalendar`."""
     try:
-        found = parse_exclusion(text)
+        found = parse_dates(text)
     except BadExpression as error:
         raise BadCalendar(index, ("dates", position), str(error).removeprefix("exclude ")) from error
-    if not isinstance(found, DateRange):
+    if found is None:
         message = f"{text[:SHOWN_CHARS]!r} is not a date; use forms like 2026-12-25 and 2026-12-24..2027-01-01"
         raise BadCalendar(index, ("dates", position), message)
     return found

@@ -9,6 +9,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
@@ -148,7 +149,7 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
         yield from _list_all_pruned(report.context)
         yield Query(partial(_run_apply_checks, report), is_long_check(op, request.principal.targets))
     # In this order, the notes do not age the comparison of calendars.
-    report.add((yield from _collect_notes(report.context)))
+    report.add((yield from _collect_notes(report.context, request.body)))
     if refusal := (yield from _check_later_steps(report.context)):
         return refusal
     if not request.is_retry:
@@ -253,14 +254,15 @@ def _successors(op: Apply, plan: Deployment) -> dict[str, str | None]:
     return found
 
 
-def _collect_notes(context: Context) -> Generator[None, Any, list[Finding]]:
+def _collect_notes(context: Context, body: ApplyBody) -> Generator[None, Any, list[Finding]]:
     commit = context.commit
     anchors_ms = {
         spec.full_name: planning_start(spec, row, commit.head, commit.version).anchor_ms
         for spec in context.op.schedules
         if (row := context.plan.rows.get(spec.full_name))
     }
-    notes = yield from collect_notes(context.op.schedules, anchors_ms, commit.now_ms)
+    calendars = [each.name for each in body.calendars]
+    notes = yield from collect_notes(context.op.schedules, anchors_ms, commit.now_ms, calendars)
     return [Finding(Code.DEFINITION_NOTE, facts={"text": text}) for text in notes]
 
 

@@ -46,6 +46,16 @@ def test_the_written_file_loads_as_a_calendar(tmp_path: Path, capsys: pytest.Cap
 
 
 @pytest.mark.usefixtures("package")
+@pytest.mark.parametrize(("code", "is_cautioned"), [("DE", True), ("XNYS", True), ("XFED", False), ("xecb", False)])
+def test_only_a_payment_system_has_no_caution_about_banks(code, is_cautioned, capsys):
+    stand_in = sys.modules["holidays"]
+    stand_in.list_supported_financial = lambda: {"XNYS": [], "XFED": [], "XECB": []}
+    stand_in.financial_holidays = lambda *_, **__: Holidays()
+    assert main(["calendar", "write", code, "--years", "2027"]) == 0
+    assert ("Banks may close on other days" in capsys.readouterr().out) is is_cautioned
+
+
+@pytest.mark.usefixtures("package")
 @pytest.mark.parametrize(
     ("words", "message"),
     [

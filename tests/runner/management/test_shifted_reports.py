@@ -193,7 +193,7 @@ async def test_a_note_finds_the_wait_that_shift_makes_longer_than_expect():
 
 async def test_a_note_says_that_weekends_are_not_built_in():
     (note,) = (await (await Desk.declared(NEXT)).edit(exclude=None))["definition_notes"]
-    assert "every day is a business day" in note
+    assert "it can run on a weekend" in note
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from fencepost.runner.calendar.exclusions import WeeklyWindow, parse_exclusion
 from fencepost.runner.schedule_spec import At, Manual, ScheduleSpec
 from fencepost.worker.protocol import KILLED_EXIT_CODES
 
@@ -26,6 +27,6 @@ def describe_partial_catch_up(spec: ScheduleSpec) -> Iterator[str]:
         )
 
 
-def describe_shift_without_exclusions(spec: ScheduleSpec) -> Iterator[str]:
-    if spec.shift and not spec.exclude:
-        yield 'it has shift but no exclude, so every day is a business day; for weekends, set exclude = ["sat,sun"]'
+def describe_shift_without_weekend(spec: ScheduleSpec) -> Iterator[str]:
+    if spec.shift and not any(isinstance(parse_exclusion(text), WeeklyWindow) for text in spec.exclude):
+        yield 'it has shift but excludes no day of the week, so it can run on a weekend; add "sat,sun" to exclude'

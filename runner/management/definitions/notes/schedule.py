@@ -1,8 +1,9 @@
 """Gathers the notes on a set of schedules and notification rules."""
 
 from collections import defaultdict
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import Final
 
 from fencepost.models.wording import abbreviate
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
@@ -17,13 +18,15 @@ from fencepost.runner.management.definitions.notes import (
 )
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 
+_UNUSED_CALENDAR: Final = 'no schedule excludes it, so jobs run on its dates; add "calendar:NAME" to their exclude'
+
 
 def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Generator[None, None, list[str]]:
     """Return the notes that one definition suffices for, without its name, yielding between short steps."""
     notes = [
         *policies.describe_killed_exit_codes(spec),
         *policies.describe_partial_catch_up(spec),
-        *policies.describe_shift_without_exclusions(spec),
+        *policies.describe_shift_without_weekend(spec),
         *shell_syntax.describe_unread_syntax(spec),
     ]
     from_ms = min(max(now_ms, timing.start_ms or 0), LAST_S * 1000)
@@ -34,16 +37,19 @@ def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Genera
 
 
 def collect_notes(
-    specs: Sequence[ScheduleSpec], anchors_ms: Mapping[FullName, int], now_ms: int
+    specs: Sequence[ScheduleSpec], anchors_ms: Mapping[FullName, int], now_ms: int, calendars: Iterable[str] = ()
 ) -> Generator[None, None, list[str]]:
     """Return the notes on these definitions, yielding between short steps. Schedules with the same note share a line.
 
     Args:
         anchors_ms: the time from which each `every` counts; by default, now.
+        calendars: the names of those that are defined beside them.
     """
     affected = defaultdict[str, list[str]](list)
     timings: dict[FullName, Timing] = {}
+    unused = set(calendars)
     for spec in specs:
+        unused.difference_update(each.name for each in spec.calendars)
         with suppress(BadExpression):  # the apply refuses it, and gives the reason
             timing = timing_of(spec, anchors_ms.get(spec.full_name, now_ms // 1000 * 1000))
             for note in (yield from notes_on_schedule(spec, timing, now_ms)):
@@ -52,4 +58,5 @@ def collect_notes(
         yield
     for spec, note in (yield from expect.find_short_expects(specs, timings, now_ms)):
         affected[note].append(spec.qualified_name)
-    return [f"{abbreviate(names)}: {note}" for note, names in affected.items()]
+    affected[_UNUSED_CALENDAR] += (f"calendar {name}" for name in sorted(unused))
+    return [f"{abbreviate(names)}: {note}" for note, names in affected.items() if names]
