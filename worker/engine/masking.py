@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
 MASK: Final = b"[hidden]"
 MIN_TRUNCATED_BYTES: Final = 8
@@ -19,6 +20,7 @@ class Masker:
     def __init__(self, secrets: Iterable[str]) -> None:
         """Match the non-empty `secrets`, without their surrounding whitespace, also as a shell quotes them."""
         values = {(each.strip() or each).encode(errors="replace") for each in secrets if each}
+        values |= {password for each in values for password in _url_passwords(each)}
         self._secrets = {spelling for each in values for spelling in _shell_spellings(each)}
         self._held = b""
         self._masked_to = 0  # the bytes of `_held` that an emitted mask already covers
@@ -54,6 +56,15 @@ def mask_text(text: str, secrets: Iterable[str]) -> str:
     """Mask a complete message. Do this before truncating it."""
     masker = Masker(secrets)
     return (masker.feed(text.encode(errors="replace")) + masker.flush()).decode(errors="replace")
+
+
+def _url_passwords(secret: bytes) -> Iterator[bytes]:
+    """Yield the password of each URL, as written and decoded, because a client may print it alone.
+
+    A short one, such as `app`, would hide unrelated words.
+    """
+    for written in re.findall(rb"://[^\s/:@]*+:([^\s/@]++)@", secret):
+        yield from (each for each in (written, unquote_to_bytes(written)) if len(each) >= MIN_TRUNCATED_BYTES)
 
 
 def _shell_spellings(secret: bytes) -> set[bytes]:

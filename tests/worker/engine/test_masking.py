@@ -118,3 +118,9 @@ async def test_a_status_url_with_a_secret_is_not_stored(folder):
     async with receiver(response) as endpoint, remote_engine(folder) as engine:
         work = await submit_delivery(engine, remote_claim(endpoint.url))
     assert work.receipt.execution_id.startswith("?submission=")
+
+
+def test_the_password_of_a_secret_url_is_masked_alone():
+    secrets = ["postgres://app:s3cret%2Fword@db/shop", "redis://app:app@cache"]
+    text = "app: password=s3cret/word, or s3cret%2Fword, in postgres://app:s3cret%2Fword@db/shop"
+    assert mask_text(text, secrets) == "app: password=[hidden], or [hidden], in [hidden]"
