@@ -36,6 +36,15 @@ _ASSIGNMENT: Final = re.compile(
     re.VERBOSE | re.ASCII,
 )
 """An assignment of a secret within a command, as in `PGPASSWORD=x pg_dump`."""
+_LITERAL: Final = r"""(?! \\?"?[$`] ) (?: '[^']++' | "[^"]++" | [^\s;&|'"]++ )"""
+_OPTION: Final = re.compile(
+    rf"(?<![\w-]) (?P<before> --(?P<name> [a-z-]*? (?: password | passphrase | secret | token | api-key ) ) = )"
+    rf" (?P<value> {_LITERAL} )",
+    re.VERBOSE | re.ASCII,
+)
+_URL_PASSWORD: Final = re.compile(r"(?P<before>://[^\s/:@]*+:)(?!\$)(?P<value>[^\s/@]++)(?=@)")
+_MYSQL_OPTION: Final = re.compile(rf"(?<!\S) (?P<before> -p ) (?P<value> {_LITERAL} )", re.VERBOSE)
+_MYSQL_PROGRAM: Final = re.compile(r"\b(?:mysql|mariadb)")
 _SCRIPT_OPTION: Final = re.compile(r"-[a-z]*c")
 _KUBERNETES_REFERENCE: Final = re.compile(r"\$\(\w+\)")
 
@@ -50,8 +59,27 @@ def is_secret(name: str, value: str) -> bool:
 
 
 def without_assigned_secrets(text: str) -> str:
-    """Replace each assignment such as `PGPASSWORD=x` with `PGPASSWORD=$PGPASSWORD`."""
-    return _ASSIGNMENT.sub(r"\g<name>=$\g<name>", text)
+    """Replace each secret in a command line with a variable, as in `PGPASSWORD=$PGPASSWORD`."""
+    return _split_text(text, is_mysql=bool(_MYSQL_PROGRAM.search(text)))[0]
+
+
+def _split_text(text: str, *, is_mysql: bool) -> tuple[str, list[tuple[str, str]]]:
+    """Return the text with variables in place of its secrets, and the name and value of each.
+
+    Args:
+        is_mysql: the command runs a client of MySQL, whose `-p` takes a password. Elsewhere it is often a port.
+    """
+    found: list[tuple[str, str]] = _ASSIGNMENT.findall(text)
+
+    def to_variable(match: re.Match[str]) -> str:
+        name = match.groupdict().get("name", "password").upper().replace("-", "_")
+        found.append((name, match["value"]))
+        return f"{match['before']}${name}"
+
+    text = _ASSIGNMENT.sub(r"\g<name>=$\g<name>", text)
+    for pattern in (_OPTION, _URL_PASSWORD, _MYSQL_OPTION) if is_mysql else (_OPTION, _URL_PASSWORD):
+        text = pattern.sub(to_variable, text)
+    return text, found
 
 
 class SecretVariables:
@@ -107,6 +135,7 @@ def _split_secrets(argv: Sequence[str]) -> tuple[tuple[str, ...], list[tuple[str
     """Return the arguments without the secrets that they assign, and the name and value of each of those."""
     words: list[str] = []
     assigned: list[tuple[str, str]] = []
+    is_mysql = any(map(_MYSQL_PROGRAM.search, argv))
     for previous, word in zip(["", *argv], argv, strict=False):
         leading = _ASSIGNMENT.match(word)
         if leading and not _SCRIPT_OPTION.fullmatch(previous):
@@ -114,15 +143,16 @@ def _split_secrets(argv: Sequence[str]) -> tuple[tuple[str, ...], list[tuple[str
             assigned.append((leading["name"], word[leading.start("value") :]))
             words.append(without_assigned_secrets(leading[0]))
         else:
-            assigned += _ASSIGNMENT.findall(word)
-            words.append(without_assigned_secrets(word))
+            cleaned, found = _split_text(word, is_mysql=is_mysql)
+            assigned += found
+            words.append(cleaned)
     return tuple(words), assigned
 
 
 def _block_assignments(assigned: Iterable[tuple[str, str]], review: Review) -> None:
     """Comment the job out. Without a shell, or within single quotes, it would run with a wrong value."""
     for name, _ in assigned:
-        review.block(f"the command assigned a value to {name}; check that a shell expands ${name} where it is now")
+        review.block(f"the command contained the value of {name}; check that a shell expands ${name} where it is now")
 
 
 def _convert_pod(pod: PodTarget, secret: str, review: Review) -> PodTarget:

@@ -148,3 +148,35 @@ def test_the_command_lists_the_files_to_create(tmp_path, capsys):
     printed = capsys.readouterr()
     assert VALUE not in printed.out + printed.err
     assert "create these files on each worker: secrets/cron/pgpassword" in printed.err
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"/bin/mysqldump -u root -p{VALUE} shop",
+        f"/bin/mysqldump -u root -p'{VALUE}' shop > /backup/shop.sql",
+        f"/bin/mongodump --password={VALUE}",
+        f"/bin/report --slack-token={VALUE} && true",
+        f"/bin/pg_dump postgres://app:{VALUE}@db/shop",
+    ],
+)
+@pytest.mark.parametrize(
+    "source",
+    [
+        lambda line: f"0 3 * * * {line}\n",
+        lambda line: timer(f"ExecStart={line}"),
+        lambda line: cronjob(*line.split()),
+        lambda line: dkron(command=line, shell="true"),
+    ],
+    ids=["crontab", "systemd", "kubernetes", "dkron"],
+)
+def test_a_secret_in_an_argument_is_left_out_and_its_job_needs_review(tmp_path, source, line):
+    assert "the command contained the value of" in import_safely(tmp_path, source(line)).text
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["ssh -p2222 host backup", "restic --password-file=/etc/restic backup", "list --sort-key=name", "mysql -p shop"],
+)
+def test_other_arguments_are_copied(tmp_path, line):
+    assert line in " ".join(import_safely(tmp_path, f"0 3 * * * {line}\n").only().command.argv)
