@@ -1,6 +1,7 @@
 """Schedule definitions as stored in the checkpoint: trigger, time zone, policies and target."""
 
 from collections.abc import Iterator
+from datetime import date
 from itertools import chain, compress
 from operator import ne
 from types import MappingProxyType
@@ -367,6 +368,31 @@ class Moves(Struct, frozen=True, omit_defaults=True):
         return max(*limits_ms, *self.carried)
 
 
+WorkResult = Literal["unfinished", "succeeded", "resolved_done", "outstanding", "closed"]
+"""What became of a period's work. `closed` is any end without success that needs nobody."""
+
+
+class Holder(Struct, frozen=True):
+    """A run or skip that may account for a served period.
+
+    Attributes:
+        at_ms: its scheduled time, or when it was triggered. `day` is the local date that its job receives.
+        due_ms: when it fell due; None for a manual run.
+        work: equal for two that do the same work.
+    """
+
+    schedule_id: str
+    at_ms: int
+    due_ms: int | None
+    day: date
+    work: str
+    result: WorkResult
+
+    @property
+    def is_done(self) -> bool:
+        return self.result in {"succeeded", "resolved_done"}
+
+
 class ServedPeriod(Struct, frozen=True):
     """A period that had had occurrences when its schedule was retimed, and the part of it that needs no further run.
 
@@ -379,6 +405,8 @@ class ServedPeriod(Struct, frozen=True):
         is_merged: it spans older periods that were too many to keep apart, and counts as having run.
         latest_local: the time and UTC offset of the occurrence before the edit that has the latest local time.
         guards_undeclared: it also applies to work that does not declare `idempotent`, as from cluster version 12.
+        dates: the first and last date of the local period of the occurrences that are one too many, if they share one.
+        holders: its runs and skips at the edit. Retention may delete their records before an occurrence is skipped.
     """
 
     start_ms: int
@@ -391,6 +419,8 @@ class ServedPeriod(Struct, frozen=True):
     is_merged: bool = False
     latest_local: tuple[int, int] | UnsetType = UNSET
     guards_undeclared: bool | UnsetType = UNSET
+    dates: tuple[date, date] | UnsetType = UNSET
+    holders: tuple[Holder, ...] | UnsetType = UNSET
 
     def covers(self, at_ms: int) -> bool:
         return self.from_ms <= at_ms < self.until_ms

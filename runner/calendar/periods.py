@@ -131,6 +131,11 @@ def period_of(unit: Unit, at_ms: int, utc_offset_s: int) -> Period:
     return Period(unit, _wall_time_s(first), _wall_time_s(last) + DAY_S)
 
 
+def per_of(unit: Unit) -> Per:
+    """Return the shortest period of whole dates that contains one of a unit."""
+    return _PER[max(unit, Unit.DAY)]
+
+
 def period_in(unit: Unit, at_ms: int, zone: tzinfo) -> Period:
     """Like `period_of`, for a time whose offset is not stored yet."""
     return period_of(unit, at_ms, offset_s(zone, at_ms // 1000))

@@ -29,6 +29,7 @@ STATE_MACHINE = ROOT / "runner" / "checkpoint"
 GATED = set(SINCE.values())
 
 NEEDS_GATED_DATA = {
+    ("SETTLED_REPEATS", "apply/outstanding.py"): "a skip stays outstanding without `ServedPeriod.dates`",
     ("REQUIRED_WORK", "tables/awaited.py"): "it reads outstanding work, which needs `ScheduleSpec.required`",
     ("RESOLUTIONS", "apply/reports.py"): "it contradicts a resolution, which needs `Resolve` or `ResolveRange`",
 }

@@ -56,6 +56,7 @@ from fencepost.runner.checkpoint.apply.once.dependants import follow_settled_ski
 from fencepost.runner.checkpoint.apply.once.failures import settle_failures
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.once.unplanned import skip_replaced
+from fencepost.runner.checkpoint.apply.retimed_skips import judge_surplus_skips
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
@@ -326,6 +327,9 @@ def _follow_changes(commit: Commit, result: OpResult) -> OpResult:
         inherited_skips.follow_skips(commit)
     if commit.settled_skips:
         follow_settled_skips(commit)
+        inherited_skips.follow_skips(commit)
+    if commit.changed_holders:
+        judge_surplus_skips(commit)
         inherited_skips.follow_skips(commit)
     return _follow_changes(commit, result) if commit.changed_periods else result
 

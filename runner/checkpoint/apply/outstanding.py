@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NOT_SUCCEEDED, RETIMED, is_pruned
@@ -35,6 +36,8 @@ def marked_new_run(commit: Commit, run: Run) -> Run:
 def marked_run(commit: Commit, before: Run, after: Run, history: RunHistory, cause: Cause) -> Run:
     """Return a run that is about to be stored in a new status, with its marks brought up to date."""
     schedule = commit.cache.schedule_of(after)
+    if after.ended_ms is not None and (before.ended_ms is None or after.state is not before.state):
+        note_changed_holder(commit, schedule, after)
     was_marked = after.outstanding_revision is not None
     may_be_outstanding = schedule.spec.is_required or was_marked
     if not may_be_outstanding and after.once is None:
@@ -146,8 +149,11 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
     revision = None
     if (replaced := _replaced_skip(commit, schedule, skip.first_ms)) is not None:
         revision = replaced.outstanding_revision
-    # A surplus occurrence may have been meant as the next period's work, which only a person can tell.
+    # A surplus occurrence may have been meant as the next period's work, which only a person can tell. `retimed_skips`
+    # takes the mark back if another occurrence accounts for its period.
     is_in_doubt = skip.reason == EARLIER_DEFINITION and is_surplus(commit, schedule, skip.first_ms)
+    if is_in_doubt and commit.has(Feature.SETTLED_REPEATS):
+        commit.changed_holders.setdefault((schedule.schedule_id, skip.first_ms), False)
     is_omitted_period = bool(schedule.spec.once) and _is_dropped_by_edit(schedule, skip)
     if (schedule.spec.is_required or is_in_doubt or is_omitted_period) and not is_excused(schedule, skip):
         revision = commit.revision
@@ -167,6 +173,16 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
 def is_surplus(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
     """Like `tables.surplus.is_surplus`, but an ordinary occurrence does not flush the cache."""
     return surplus.may_be_surplus(schedule, at_ms) and surplus.is_surplus(commit.tables, commit.head, schedule, at_ms)
+
+
+def note_changed_holder(
+    commit: Commit, schedule: Schedule, record: Run | SkipRange, *, is_undone: bool = False
+) -> None:
+    """Have the surplus skips of a record's period judged again, because its result or resolution has changed."""
+    if commit.has(Feature.SETTLED_REPEATS) and schedule.has_kept_work:
+        at_ms = (record.scheduled_for_ms or record.created_ms) if isinstance(record, Run) else record.last_ms
+        key = (schedule.schedule_id, at_ms)
+        commit.changed_holders[key] = is_undone or commit.changed_holders.get(key, False)
 
 
 def is_excused(schedule: Schedule, skip: SkipRange) -> bool:

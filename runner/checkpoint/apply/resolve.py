@@ -85,6 +85,7 @@ def after_change(commit: Commit, schedule: Schedule, records: Sequence[Run | Ski
     notifications.on_resolved(commit, schedule, records)
     for record in records:
         outstanding.on_resolution_changed(commit, schedule, record)
+        outstanding.note_changed_holder(commit, schedule, record, is_undone=not resolutions.is_done(record))
         recording.record_resolution(commit, schedule, record)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 

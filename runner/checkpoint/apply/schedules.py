@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.apply import (
     notification_runs,
     quota,
     recheck,
+    retimed_skips,
     value_changes,
     write_schedules,
 )
@@ -200,6 +201,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
     _store_removals(commit, found.removed, replanned)  # before the edits, which may give a dependant another upstream
     once_sources = once_edits.find_sources(commit, op, plan.edits)
+    retimed_skips.withdraw(commit, found.withdrawals)  # while its dependants still have its name
     write_schedules.rename_tombstones(commit, found.displaced, found.temporary_names)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
     freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}

@@ -210,6 +210,8 @@ class Feature(Enum):
     """Under `once`, edits and restores neither hide an occurrence or its dependants, nor free a period that may be paid."""
     AWAITED_UPSTREAMS = 12
     """Retention does not pass a time for which a dependant's upstream is unfinished or has yet to be planned."""
+    SETTLED_REPEATS = 12
+    """A skip that a retiming causes needs nobody if another occurrence accounts for its period."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
     REQUIRED_BY_DEFAULT = 12

@@ -50,7 +50,7 @@ class Finding(Struct, frozen=True):
     Attributes:
         left_out_ms: see `Schedule.left_out_ms`.
         required_times: the occurrences that are or may be left out, if required work depends on them.
-        is_silent: `once` finds the period done, so the caution is neither reported nor refused.
+        is_silent: nobody need act, so the caution is neither reported nor refused.
     """
 
     caution: Caution
@@ -90,6 +90,14 @@ class Omitted(Struct, frozen=True):
         return self.is_lost or self.from_ms <= now_ms < self.omission.at_ms
 
 
+class Withdrawal(Struct, frozen=True):
+    """The skip of a period that a retiming left out, which a commit before `until_ms` gives an occurrence again."""
+
+    schedule_id: str
+    at_ms: int
+    until_ms: int
+
+
 class Review(Struct, frozen=True):
     """What the owner found in an apply by evaluating calendars and the caller's scope.
 
@@ -105,6 +113,7 @@ class Review(Struct, frozen=True):
     served: tuple[Served, ...] | UnsetType = UNSET
     omitted: tuple[Omitted, ...] | UnsetType = UNSET
     more_frequent: tuple[str, ...] | UnsetType = UNSET
+    withdrawals: tuple[Withdrawal, ...] | UnsetType = UNSET
 
 
 class Replanned(Struct, frozen=True):

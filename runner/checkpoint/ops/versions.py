@@ -7,7 +7,7 @@ from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Review, Trigger
 from fencepost.runner.schedule_spec import ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
@@ -15,6 +15,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
     (Trigger, "occurrence"): Feature.NAMED_PERIODS,
     (Backfill, "once_decides"): Feature.ONCE_DECIDES_RETIMED,
+    (ServedPeriod, "dates"): Feature.SETTLED_REPEATS,
+    (ServedPeriod, "holders"): Feature.SETTLED_REPEATS,
+    (Review, "withdrawals"): Feature.SETTLED_REPEATS,
     (ScheduleSpec, "required_by_default"): Feature.REQUIRED_BY_DEFAULT,
     (Apply, "required_defaults"): Feature.REQUIRED_BY_DEFAULT,
 }

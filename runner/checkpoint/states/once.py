@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.local_dates import Dates, local_date, period_dates
+from fencepost.runner.schedule_spec import WorkResult
 from fencepost.runner.target_fields import work_of
 from fencepost.worker.protocol import Target
 
@@ -29,14 +30,13 @@ decided: a person cancelled or resolved the scheduled occurrence, which holds th
 possible: an occurrence may have run in lost or pruned history, or under another scheduler.
 skipped: its run never launched, and holds nothing. The record finds the run when a holder changes.
 """
-Result = Literal["unfinished", "succeeded", "resolved_done", "outstanding", "closed"]
-"""What became of a record's work. `closed` is any end without success that needs nobody."""
+Result = WorkResult
 Force = Literal["possible", "holder"]
 """What a person overrode: only a possible hold, or any holder."""
 Verdict = Literal["settled", "waiting", "covered", "outstanding"]
 """What a skipped run needs: nothing, its holder's result, nothing beyond its outstanding holder, or a person."""
 
-_VERDICTS: Final[dict[Result, Verdict]] = {
+VERDICTS: Final[dict[Result, Verdict]] = {
     "succeeded": "settled",
     "resolved_done": "settled",
     "unfinished": "waiting",
@@ -205,7 +205,7 @@ class Holding(NamedTuple):
     def judge(self, work: str | None) -> Judgement:
         """Return what a skip with this `work_key` needs. Only a matching holder spares a person the decision."""
         holders = self.holders
-        for result, verdict in _VERDICTS.items():
+        for result, verdict in VERDICTS.items():
             for holder in holders:
                 if holder.result == result and holder.matches(work):
                     return Judgement(verdict, holder)

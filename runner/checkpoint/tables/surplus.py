@@ -15,17 +15,23 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, RETIMED, classify_run
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import predecessors, queries
+from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.schedule_spec import After, ServedPeriod, at_times
 
 MAX_RECORDS: Final = 200
 """How many runs, and how many skips, a search reads. A period that is compared has half as many occurrences."""
 MAX_FORMER_IDS: Final = 8
 """How many removed schedules a period names. A full list may lack the one that ran."""
+_MAX_LEFT_OUT: Final = 8
 
+_SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ?"  # noqa: S608 - constants only
+_SKIPS_FROM: Final = f"{_SKIPS} AND first_ms >= ? ORDER BY first_ms LIMIT ?"
+_NEWEST_SKIPS: Final = f"{_SKIPS} ORDER BY first_ms DESC LIMIT ?"
 _RUN_TIMES: Final = """
     SELECT scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms < ?
     ORDER BY scheduled_for_ms DESC LIMIT ?"""
@@ -72,6 +78,21 @@ def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at
 def periods_covering(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[ServedPeriod]:
     """Return the served periods that have no room for an occurrence. A surplus one has at least one."""
     return [period for period in _periods_of(schedule, list(_upstreams_of(db, schedule))) if period.covers(at_ms)]
+
+
+def skips_held_by(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[SkipRange]:
+    """Return the unresolved surplus skips for which a run or skip at this time may account, oldest first."""
+    # A manual run can follow the skip. Its periods are not enough to find a skip, because an edit may have dropped them.
+    periods = _periods_of(schedule, list(_upstreams_of(db, schedule)))
+    from_ms = min([at_ms, *(each.start_ms for each in periods if each.start_ms <= at_ms < each.end_ms)])
+    skips = (SkipRange(*row) for row in db.execute(_SKIPS_FROM, (schedule.schedule_id, from_ms, MAX_RECORDS)))
+    return [each for each in skips if each.reason == EARLIER_DEFINITION and each.resolution is None]
+
+
+def left_out_skips(db: sqlite3.Connection, schedule_id: str) -> list[SkipRange]:
+    """Return the outstanding skips of periods that a retiming left out, among a schedule's newest skips."""
+    skips = (SkipRange(*row) for row in db.execute(_NEWEST_SKIPS, (schedule_id, _MAX_LEFT_OUT)))
+    return [each for each in skips if each.reason == RETIMED and is_outstanding(each)]
 
 
 def counterparts(

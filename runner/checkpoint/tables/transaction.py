@@ -72,6 +72,8 @@ class Commit:
         changed_periods: those whose skips must be judged again at the end of the running op, in order.
         settled_skips: skipped or failed runs that the running op settled or unsettled, for their dependants.
         period_successes: the IDs of the runs under `once` that became Succeeded in the running op.
+        changed_holders: the schedule ID and time of each record that may change what a surplus skip needs, and whether
+            a person has resolved it as anything but done.
         operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
@@ -85,6 +87,7 @@ class Commit:
     skips_to_copy: list[SkipRange] = field(default_factory=list)
     failure_skips: list[SkipRange] = field(default_factory=list)
     changed_periods: dict[ChangedPeriod, None] = field(default_factory=dict)
+    changed_holders: dict[tuple[str, int], bool] = field(default_factory=dict)
     settled_skips: list[Run] = field(default_factory=list)
     period_successes: list[str] = field(default_factory=list)
     operation: Operation | None = None

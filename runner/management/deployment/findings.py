@@ -84,6 +84,8 @@ class Code(StrEnum):
     OUTSTANDING_RETIMED = auto()
     PAST_TIME = auto()
     PAST_TIME_WHILE_PAUSED = auto()
+    PERIOD_WITHDRAWN = auto()
+    SETTLED_REPEAT = auto()
     SURPLUS_AFTER_MANUAL_RUN = auto()
     SURPLUS_OF_OTHER_WORK = auto()
 
@@ -187,6 +189,8 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.OUTSTANDING_RETIMED: _WARNING,
     Code.PAST_TIME: _WARNING,
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,
+    Code.PERIOD_WITHDRAWN: _NOTE,
+    Code.SETTLED_REPEAT: _NOTE,
     Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
     Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
     # `shift`. Only the clock decides these, so `strict` must not refuse a file for them.

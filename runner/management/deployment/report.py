@@ -11,7 +11,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE, strict_refusal
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, Served
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, Served, Withdrawal
 from fencepost.runner.management.advice.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, Level
@@ -46,6 +46,7 @@ class Report:
     served: list[Served] = field(default_factory=list)
     omitted: list[Omitted] = field(default_factory=list)
     more_frequent: list[str] = field(default_factory=list)
+    withdrawals: list[Withdrawal] = field(default_factory=list)
 
     def add(self, findings: Iterable[Finding]) -> None:
         """Collect findings; raise a `Problem` for a refusal that nothing can lift."""
@@ -81,7 +82,7 @@ class Report:
         # It is sent also without findings, because another apply may outdate that.
         review = Review(self.revision, self.context.request.options.strict, recorded, tuple(self.served) or UNSET)
         review = replace(review, omitted=tuple(self.omitted) or UNSET, more_frequent=tuple(self.more_frequent) or UNSET)
-        return replace(self.context.op, review=review)
+        return replace(self.context.op, review=replace(review, withdrawals=tuple(self.withdrawals) or UNSET))
 
     def cautions(self, *, omit_recorded: bool = False) -> list[Caution]:
         """Return the cautions that hold now. The result of the commit says which of the recorded ones held then."""

@@ -38,11 +38,13 @@ from fencepost.runner.management.deployment.checks import (
     predecessors,
     replacements,
     revivals,
+    settled_repeats,
     shifted_times,
     sources,
     targets,
     times,
     upstreams,
+    withdrawals,
 )
 from fencepost.runner.management.deployment.checks.retiming import (
     Retiming,
@@ -92,6 +94,7 @@ class _Retimed(NamedTuple):
     retiming: Retiming
     payments: list[ScheduleSpec]
     moved_run_ms: int | None
+    payers: list[settled_repeats.Payer] | None
 
 
 def _check_plan(context: Context) -> Iterator[Finding]:
@@ -338,15 +341,20 @@ def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) ->
         report.add(check(context, specs))
     if context.request.is_retry:  # the stored result has the findings about periods
         return [None] * len(specs)
-    return [_read_retimed(context, spec) for spec in specs]
+    return [_read_retimed(report, spec) for spec in specs]
 
 
-def _read_retimed(context: Context, spec: ScheduleSpec) -> _Retimed | None:
-    retiming = read_retiming(context.commit, spec, context.plan, context.declared)
+def _read_retimed(report: Report, spec: ScheduleSpec) -> _Retimed | None:
+    context = report.context
+    withdrawn = withdrawals.find_withdrawals(context, spec)
+    report.withdrawals += withdrawn
+    report.add(withdrawals.note_withdrawal(spec, each) for each in withdrawn)
+    retiming = read_retiming(context.commit, spec, context.plan, context.declared, {each.at_ms for each in withdrawn})
     if retiming is None:
         return None
     payments = dependant_frequency.read_payments(context, retiming)
-    return _Retimed(retiming, payments, moved_runs.read_moved_run(context, retiming))
+    moved_run_ms = moved_runs.read_moved_run(context, retiming)
+    return _Retimed(retiming, payments, moved_run_ms, settled_repeats.read_payers(context, retiming))
 
 
 def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | None) -> None:
@@ -356,7 +364,8 @@ def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | No
     if retimed is not None:
         # A credential that is limited to some targets may not read the others.
         with_values = context.request.principal.targets is None
-        findings, served = check_retiming(retimed.retiming, context.commit.head, with_values=with_values)
+        review = check_retiming(retimed.retiming, context.commit.head, with_values=with_values)
+        findings, served = settled_repeats.with_notes(review, retimed.retiming, retimed.payers)
         report.add(with_end_of_pause(each, retimed.retiming.new) for each in findings)
         report.served += served
         report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))

@@ -106,6 +106,11 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " and become outstanding; if this is new work, start afresh: run `fencepost delete {schedule}`, and then"
         " declare it with a new name, an `id` that you have not applied yet, and no renamed_from"
     ),
+    Code.PERIOD_WITHDRAWN: "{schedule}: {at} is no longer outstanding, because its period now runs at {due}",
+    Code.SETTLED_REPEAT: (
+        "{schedule}: {payers} will skip {times}, because that period already has its run. {next};"
+        " if you want a further run, use `fencepost trigger {first_payer}`"
+    ),
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
     Code.NEWLY_EXCLUDED: "{schedule}: its new exclusions skip occurrences on {dates}",
     Code.NO_LONGER_EXCLUDED: (

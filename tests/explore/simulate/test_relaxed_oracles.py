@@ -167,7 +167,7 @@ CASES = {
         "a command without a caution paid a period again",
     ),
     "surplus skip": (
-        pair_plan("succeeded today", "retime later", idempotent=False),
+        pair_plan("succeeded today", "retime later", idempotent=False, script=["fails"]),
         leave_no_skip_outstanding,
         "the schedule has stopped running",
     ),

@@ -2,6 +2,7 @@
 
 import pytest
 
+from fencepost.runner.checkpoint.apply import retimed_skips
 from fencepost.runner.management.deployment.checks import retiming
 from tests.explore.simulate.pairs.plans import REQUIRED, pair_plan
 from tests.explore.simulate.plan import Action
@@ -21,6 +22,17 @@ def test_a_period_is_paid_twice_only_if_its_surplus_occurrence_is_not_skipped(se
     assert result_of(plan).violations == []
     monkeypatch.setattr(retiming, "_find_surplus", lambda *_: ((), None))
     assert "paid twice" in str(result_of(plan).violations)
+
+
+@pytest.mark.parametrize(
+    ("verdict", "violation"), [("settled", "is not outstanding"), ("outstanding", "although its work has succeeded")]
+)
+def test_the_oracle_notices_a_wrong_verdict_on_a_surplus_occurrence(verdict, violation, monkeypatch):
+    moves = [("until", 10), ("retime", 33, "UTC"), ("until", 40), ("retime", 5, "UTC")]
+    plan = retiming_plan([define(5), ("until", 7), *moves, ("fail_next",), *moves])
+    assert result_of(plan).violations == []
+    monkeypatch.setattr(retimed_skips, "_judge", lambda *_: verdict)
+    assert violation in str(result_of(plan).violations)
 
 
 def define(minute, *traits):
@@ -52,7 +64,7 @@ def test_a_restore_that_loses_an_earlier_time_pays_once_if_it_stays_frozen_until
 
 
 @pytest.mark.parametrize("interface", ["cli", "python"])
-def test_a_surplus_occurrence_in_a_pair_plan_is_outstanding_and_is_not_pasted(interface):
+def test_a_surplus_occurrence_in_a_pair_plan_is_not_pasted(interface):
     steps = ("retime later", Action(0, "wait", (130,)), "paste as printed")
     plan = pair_plan("succeeded today", *steps, interface=interface, idempotent=False, has_dependant=True)
     result = result_of(plan)

@@ -77,8 +77,9 @@ def test_a_later_time_does_not_pay_the_day_again(site, options):
     site.deploy(file=[payment("old")], options=options)
     assert payments_until(site, 1) == 1
     retimed = [payment("new", cron="0 3 * * *", **MEMORY)]
-    assert "again in the same period" in site.refused(f"{options} --strict", file=retimed)
-    assert "other arguments" not in site.deploy(file=retimed, options=options)
+    printed = site.deploy(file=retimed, options=f"{options} --strict")
+    assert "that period already has its run" in printed
+    assert "other arguments" not in printed
     assert payments_until(site, 3, 27) == 2
 
 

@@ -60,7 +60,7 @@ def test_a_second_run_is_noticed_whatever_became_of_the_first(site, history):
 
 
 def test_a_job_that_begins_to_follow_a_later_one_can_be_paused_for_the_day(site):
-    warning = site.deploy(file=[hourly("load", cron="0 7 * * *"), hourly("tick", "pay", after="load")])
+    warning = site.deploy(file=[hourly("load", cron="0 7 * * *"), hourly("tick", "pay-more", after="load")])
     site.follow(warning, "disable")
     run_until(site, 7, 31)
     assert site.launched["tick"] == [6, 31]

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests.support.deployments import Site, hourly
-from tests.support.occurrences import at
+from tests.support.occurrences import FIXED, at
 from tests.support.recovering import Person
 
 NINE = f"--from {at(9)} --to {at(9)}"
@@ -33,7 +33,7 @@ def run_next(site, *, succeeded=True):
 
 
 def named_successes(site):
-    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    (row,) = (each for each in json.loads(site.cli("runs --outstanding --json")) if each["schedule"] != "mail")
     return [each["run_id"] for each in row["outstanding"]["reasons"] if each.get("state") == "Succeeded"]
 
 
@@ -48,7 +48,7 @@ def test_the_skip_names_only_the_run_that_paid_its_day(site, name):
     site.advance(6, work=True)
     site.advance(30)
     paid = run_next(site)
-    site.deploy(file=[payment(9, name)])
+    site.deploy(file=[payment(9, name), hourly("mail", after=name)])  # its new dependant makes the skip outstanding
     site.advance(33, 57, work=True)
     assert named_successes(site) == [paid]
     assert "It may have run" not in site.cli("runs --outstanding")
@@ -115,7 +115,7 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
     mail = hourly("mail", after="tick", idempotent=False, required=True)
     site.deploy(file=[payment(6), mail])
     site.advance(6, work=True)
-    site.deploy(file=[payment(9), mail])
+    site.deploy(file=[payment(9) | FIXED, mail])
     site.advance(9)
     site.cli(f"resolve demo/tick {NINE} --not-needed --because paid")
     assert "would have repeated its period" in site.cli("runs --outstanding")

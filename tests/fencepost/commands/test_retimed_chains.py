@@ -24,7 +24,7 @@ class Office(OnceShop):
 
     def _register(self, name):
         @fencepost.task(name, idempotent=False)
-        def work(run: fencepost.Run):
+        def work(run: fencepost.Run, bonus: int = 0):  # noqa: ARG001 - it makes a call other work
             self.done[name].append(run.local_time.month)
 
     def deploy(self, *entries, options=""):
@@ -78,22 +78,25 @@ def test_the_advice_for_a_day_that_has_passed_runs_the_chain_once(office, rename
 def test_without_once_the_start_that_is_advised_for_the_upstream_serves_the_chain(office):
     office.deploy(payroll("payroll", 5), payslips("payroll"))
     office.live_until(1, 10)
-    printed = office.deploy(payroll("wages", 20, renamed_from="payroll"), payslips("wages"))
+    wages = payroll("wages", 20, renamed_from="payroll") | {"call": {"task": "pay", "args": {"bonus": 1}}}
+    printed = office.deploy(wages, payslips("wages"))
     assert printed.count("will skip") == printed.count("hr/wages, hr/payslips will skip") == 1
     (start,) = re.findall(r'start = "(\S+)"', printed)
-    office.deploy(payroll("wages", 20, renamed_from="payroll", start=start), payslips("wages"), options="--strict")
+    office.deploy(wages | {"start": start}, payslips("wages"), options="--strict")
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
 
 
 @pytest.mark.parametrize("once", [{}, {"once": {"id": "payslips", "per": "month"}}], ids=["plain", "once_removed"])
 def test_the_pause_that_is_advised_for_a_dependant_ends_before_a_shifted_payday(office, once):
+    other_work = {} if once else {"call": {"task": "report", "args": {"bonus": 1}}}  # or the skip would need nobody
     wages = payroll("wages", 20, once=MONTHLY)
-    office.deploy(wages, entry("payslips", "report", cron="0 9 5 * *", **once))
+    office.deploy(wages, entry("payslips", "report", cron="0 9 5 * *", **once) | other_work)
     office.live_until(1, 10)
     if once:
         office.deploy(wages, payslips("wages", **once), options="--strict")
-    assert office.paste(office.deploy(wages, payslips("wages"))) == ["disable"]
+    (pause,) = re.findall("`fencepost (disable [^`]+)`", office.deploy(wages, payslips("wages")))
+    office.cli(pause)
     office.live_until(3, 31)
     assert office.done == {"pay": [1, 2, 3], "report": [1, 2, 3]}
 
@@ -203,7 +206,7 @@ def test_a_later_day_does_not_repeat_a_payday_that_was_overdue(office, is_revive
     office.deploy(payroll("payroll", 26), payslips("payroll"))
     office.live_until(3, 31)
     assert office.done == {"pay": [2, 3], "report": [2, 3]}
-    assert office.outstanding() == [("payroll", "earlier_definition"), ("payslips", "not_succeeded")]
+    assert office.outstanding() == []
 
 
 @pytest.mark.parametrize(("day", "pasted"), [(10, ["backfill"]), (24, []), (26, [])])
@@ -243,4 +246,4 @@ def test_a_second_retiming_counts_the_payday_that_keeps_its_old_time(office, car
         office.cli("enable hr/payroll")
     office.live_until(3, 31)
     assert office.done == {"pay": [2, 3], "report": [2, 3]}
-    assert office.outstanding() == [("payroll", "earlier_definition"), ("payslips", "not_succeeded")] * len(skipped)
+    assert office.outstanding() == []

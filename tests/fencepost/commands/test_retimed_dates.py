@@ -38,8 +38,9 @@ def days(first, last):
 
 
 def test_a_move_to_the_28th_in_the_week_of_the_next_1st_pays_the_month_once(bank):
-    warning = edit(bank, payment("0 9 1 * *"), "01-26T12:00", payment("0 9 28 * *"))
-    bank.deploy(file=[payment("0 9 28 * *") | advised_keys(warning)], options="--strict")
+    bank.deploy(file=[payment("0 9 1 * *")])
+    bank.run_until("01-26T12:00")
+    bank.deploy(file=[payment("0 9 28 * *")], options="--strict")
     assert (bank.run_until("03-01T12:00"), bank.outstanding()) == (["01-01", "02-28"], [])
 
 
@@ -216,11 +217,12 @@ def test_another_task_under_the_same_name_is_named_in_the_alert(bank, is_deleted
 
 @pytest.mark.parametrize("is_pruned", [False, True])
 def test_a_change_of_limits_is_no_other_work(bank, is_pruned):
-    warning = edit(bank, payroll("0 9 1 * *"), "01-01T10:00", payroll("0 9 28 * *", timeout="2h"))
+    bank.deploy(file=[payroll("0 9 1 * *")])
+    bank.run_until("01-01T10:00")
+    bank.deploy(file=[payroll("0 9 28 * *", timeout="2h")], options="--strict")
     if is_pruned:
         bank.prune(hour_of("2026-01-20T00:00Z"))
-    bank.run_until("01-28T10:00")
-    assert "fencepost backfill" not in warning + bank.alert()
+    assert (bank.run_until("01-28T10:00"), bank.outstanding()) == (["01-01"], [])
 
 
 def test_a_secret_argument_is_not_printed(bank):

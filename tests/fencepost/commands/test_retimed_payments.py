@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.apply.deployment.served_periods import MAX_PERI
 from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import NOW_MS
-from tests.support.occurrences import HOUR_MS, at, hour_of
+from tests.support.occurrences import FIXED, HOUR_MS, at, hour_of
 
 
 def payment(hours, name="tick", **settings):
@@ -34,8 +34,14 @@ def paid_until(site, last):
 
 
 def outstanding(site):
-    rows = json.loads(site.cli("runs --outstanding --json"))
+    rows, _ = json.JSONDecoder().raw_decode(site.cli("runs --outstanding --json"))  # a note on late work may follow
     return sorted((row["schedule"], hour_of(row["scheduled_for"]), row["reason"]) for row in rows)
+
+
+def skipped_repeats(site):
+    """Return the occurrences that were skipped as repeats, whether or not they are outstanding."""
+    rows = site.db.execute("SELECT schedule, first_ms FROM skips WHERE reason = 'earlier_definition'")
+    return sorted((name, (at_ms - NOW_MS) / HOUR_MS, "earlier_definition") for name, at_ms in rows)
 
 
 def surplus(*hours, name="tick"):
@@ -62,10 +68,10 @@ def paid(site):
 @pytest.mark.parametrize("moved", [payment(7), payment(6, timezone="Atlantic/Cape_Verde")], ids=["cron", "zone"])
 @pytest.mark.parametrize("route", ["file", "code", "request"])
 def test_a_later_time_does_not_pay_again(paid, moved, route):
-    warning = paid.send(moved)["warnings"][0] if route == "request" else paid.deploy(**{route: [moved]})
-    assert f"demo/tick will skip {at(7)}, which then pages" in warning
+    note = paid.send(moved)["definition_notes"][0] if route == "request" else paid.deploy(**{route: [moved]})
+    assert f"demo/tick: it will skip {at(7)}" in note
     assert paid_until(paid, 31) == [6, 31]
-    assert outstanding(paid) == surplus(7)
+    assert (skipped_repeats(paid), outstanding(paid)) == (surplus(7), [])
 
 
 @pytest.mark.parametrize(("version", "hours", "skipped"), [(11, [6, 7, 31], ()), (12, [6, 31], (7,))])
@@ -74,7 +80,7 @@ def test_work_that_declares_nothing_is_protected_from_version_12(site, version, 
     site.deploy(file=[hourly("tick", "pay", cron="0 6 * * *")])
     site.advance(6, 6.1, work=True)
     assert ("will skip" in site.deploy(file=[hourly("tick", "pay", cron="0 7 * * *")])) == bool(skipped)
-    assert (paid_until(site, 31), outstanding(site)) == (hours, surplus(*skipped))
+    assert (paid_until(site, 31), skipped_repeats(site)) == (hours, surplus(*skipped))
 
 
 def test_the_upgrade_does_not_skip_undeclared_work_that_was_retimed_before_it(site):
@@ -88,8 +94,8 @@ def test_the_upgrade_does_not_skip_undeclared_work_that_was_retimed_before_it(si
 
 @pytest.mark.parametrize(("options", "status"), [("", 0), ("--strict", 1)])
 def test_the_advised_start_avoids_the_page(paid, options, status):
-    output = paid.deploy(file=[payment(7)], options=options, status=status)
-    paid.deploy(file=[payment(7) | advised_keys(output)], options="--strict")
+    output = paid.deploy(file=[payment(7, **FIXED)], options=options, status=status)
+    paid.deploy(file=[payment(7, **FIXED) | advised_keys(output)], options="--strict")
     assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
 
 
@@ -131,11 +137,11 @@ def test_further_edits_and_renames_keep_the_skip(paid, edits, is_pruned):
     for edit in edits:
         paid.deploy(file=[edit or hourly("other")])
     assert paid_until(paid, 32) == [6, 32]
-    assert outstanding(paid) == surplus(8, name=edits[-1]["name"])
+    assert skipped_repeats(paid) == surplus(8, name=edits[-1]["name"])
 
 
 def test_next_and_why_predict_the_skip_and_the_list_explains_it(paid):
-    paid.deploy(file=[payment(7)])
+    paid.deploy(file=[payment(7, **FIXED)])
     rows = json.loads(paid.cli("next demo/tick -n 2 --json"))
     assert [row["skipped"] for row in rows] == ["earlier_definition", None]
     assert "the work is not idempotent" in paid.cli(f"why {occurrence(7)}")
@@ -150,7 +156,7 @@ def test_only_the_moved_one_of_several_triggers_is_skipped(site, other):
     site.send(payment(6, cron=None, triggers=[{"cron": "0 6 * * *"}, other]))
     site.advance(6, work=True)
     site.send(payment(7, cron=None, triggers=[{"cron": "0 7 * * *"}, other]))
-    assert (paid_until(site, 9), outstanding(site)) == ([6, 8], surplus(7))
+    assert (paid_until(site, 9), skipped_repeats(site)) == ([6, 8], surplus(7))
 
 
 def test_a_monthly_payment_that_moves_to_the_28th(site):
@@ -167,8 +173,8 @@ def test_a_monthly_payment_that_moves_to_the_28th(site):
 def test_an_edit_after_the_skip_is_skipped_too(paid):
     paid.deploy(file=[payment(7)])
     paid.advance(7, work=True)
-    assert f"at {at(6)}, and is due again" in paid.deploy(file=[payment(8)])
-    assert (paid_until(paid, 32), outstanding(paid)) == ([6, 32], surplus(7, 8))
+    assert f"will skip {at(8)}" in paid.deploy(file=[payment(8)])
+    assert (paid_until(paid, 32), skipped_repeats(paid)) == ([6, 32], surplus(7, 8))
 
 
 async def test_an_old_replica_that_applies_between_the_check_and_the_commit(site, monkeypatch):
@@ -292,7 +298,7 @@ def test_old_and_new_replicas_that_take_turns_all_day(paid, moved):
         paid.send(payment(6))
         paid.send(moved)
         paid.advance(6 + turn / 4, work=True)
-    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], surplus(7))
+    assert (paid_until(paid, 31), skipped_repeats(paid)) == ([6, 31], surplus(7))
 
 
 @pytest.mark.parametrize("failed_hour", [7, 8])
@@ -307,15 +313,17 @@ def test_a_load_that_is_rerun_after_more_moves_than_a_schedule_keeps(site, monke
         loads[hour] = site.start()
         site.finish(loads[hour], succeeded=hour != failed_hour)
     site.cli(f"rerun {loads[failed_hour][0]}")
-    assert (paid_until(site, 37), outstanding(site)) == ([6, 37], surplus(*range(7, 14)))
+    assert (paid_until(site, 37), skipped_repeats(site)) == ([6, 37], surplus(*range(7, 14)))
 
 
-def test_a_payment_between_the_check_and_the_commit(paid, monkeypatch):
+@pytest.mark.parametrize("is_other_work", [False, True])
+def test_a_payment_between_the_check_and_the_commit(paid, monkeypatch, is_other_work):
     paid.advance(29.999)
     submit = paid.live.submit
     monkeypatch.setattr(paid.live, "submit", lambda op: paid.advance(30, work=True) or submit(op))
-    assert f"will skip {at(31)}" in paid.send(payment(7))["warnings"][0]
-    assert paid_until(paid, 55) == [6, 30, 55]
+    warnings = paid.send(payment(7, **FIXED if is_other_work else {})).get("warnings")
+    assert (f"will skip {at(31)}" in str(warnings)) is is_other_work
+    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 30, 55], surplus(31) * is_other_work)
 
 
 def test_a_restore_keeps_the_skip(paid):
@@ -327,7 +335,8 @@ def test_a_restore_keeps_the_skip(paid):
 def test_a_payment_that_a_restore_may_have_lost_counts(paid):
     paid.restore(30.5)
     paid.deploy(file=[payment(7)])
-    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 55], [("tick", 30, "restored"), *surplus(31)])
+    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 55], [("tick", 30, "restored")])
+    assert skipped_repeats(paid) == surplus(31)
 
 
 @pytest.mark.parametrize("overlap", ["queue_all", "cancel_previous"])
@@ -369,14 +378,14 @@ def test_a_day_keeps_its_number_of_payments(site, old, hour, edits, payments, sk
     paid_until(site, hour)
     for hours in edits:
         site.deploy(file=[payment(hours)])
-    assert (paid_until(site, 23), outstanding(site)) == (payments, surplus(*skipped))
+    assert (paid_until(site, 23), skipped_repeats(site)) == (payments, surplus(*skipped))
 
 
 def test_any_earlier_payment_of_the_period_counts(site):
     site.deploy(file=[payment("6,12")])
     site.advance(6, 14, work=True)
     assert "will skip" in site.deploy(file=[payment("7,15")])
-    assert (paid_until(site, 16), outstanding(site)) == ([6], surplus(15))
+    assert (paid_until(site, 16), skipped_repeats(site)) == ([6], surplus(15))
 
 
 @pytest.mark.parametrize(
@@ -406,11 +415,11 @@ def test_a_retimed_load_runs_again_without_its_payout(site, is_declared):
     dependants = [hourly("check", after="load", idempotent=True), payout("check")]
     site.deploy(file=[load(6), *dependants])
     site.advance(6, work=True)
-    warning = site.deploy(file=[load(7), *dependants * is_declared], options="")
-    assert f"demo/tick will skip {at(7)}" in warning
-    assert (paid_until(site, 31), site.launched["check"], outstanding(site)) == ([6, 31], [6, 7, 31], surplus(7))
+    note = site.deploy(file=[load(7), *dependants * is_declared], options="")
+    assert f"demo/tick will skip {at(7)}" in note
+    assert (paid_until(site, 31), site.launched["check"], skipped_repeats(site)) == ([6, 31], [6, 7, 31], surplus(7))
     site.cli(f"backfill {occurrence(7)} --force")
-    assert (site.drain(), outstanding(site)) == ([6, 31, 7], [])
+    assert (site.drain(), skipped_repeats(site)) == ([6, 31, 7], [])
 
 
 def test_a_payout_stays_skipped_if_the_edit_is_undone_during_the_second_load(site):
@@ -430,7 +439,7 @@ def test_a_payout_that_still_waits_counts(site):
     site.deploy(file=[load(7) | concurrent, payout()])
     site.advance(7, work=True)
     site.finish(slow)
-    assert (site.drain(), outstanding(site)) == ([6], surplus(7))
+    assert (site.drain(), skipped_repeats(site)) == ([6], surplus(7))
 
 
 def test_a_payout_whose_load_failed_is_made_at_the_new_time(site):
@@ -443,14 +452,14 @@ def test_a_payout_whose_load_failed_is_made_at_the_new_time(site):
 
 def test_a_payment_that_begins_to_follow_a_later_load(paid):
     assert "will skip" in paid.deploy(file=[load(7), payout()])
-    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], surplus(7))
+    assert (paid_until(paid, 31), skipped_repeats(paid)) == ([6, 31], surplus(7))
 
 
 def test_one_forced_backfill_runs_the_whole_chain(site):
     site.deploy(file=[load(6) | {"idempotent": False}, payout()])
     site.advance(6, work=True)
     site.deploy(file=[load(7) | {"idempotent": False}, payout()])
-    assert (paid_until(site, 7), outstanding(site)) == ([6], [*surplus(7, name="load"), ("tick", 7, "not_succeeded")])
+    assert (paid_until(site, 7), outstanding(site)) == ([6], [])
     site.cli(f"backfill {occurrence(7, 'load')} --force")
     assert (site.drain(), outstanding(site)) == ([6, 7], [])
 
@@ -488,7 +497,7 @@ def test_a_first_run_within_half_an_interval_is_skipped(paid, origins, payments,
         paid.prune(6.5)
     warnings = [paid.deploy(file=[interval(origin)]) for origin in origins]
     assert ("will skip" in warnings[-1]) is bool(skipped)
-    assert (paid_until(paid, 20), outstanding(paid)) == (payments, surplus(*skipped))
+    assert (paid_until(paid, 20), skipped_repeats(paid)) == (payments, surplus(*skipped))
 
 
 @pytest.mark.parametrize("moved", [payment(9), payment(9, "tick-2"), interval(9)], ids=["cron", "replaced", "origin"])
@@ -507,7 +516,7 @@ def test_a_missed_payment_that_was_triggered_is_not_made_again(site, moved, caus
         site.advance(8.5)
         site.cli(f"trigger demo/{moved['name']}")
         site.drain()
-    assert (len(paid_until(site, 10)), outstanding(site)) == (1, surplus(9, name=moved["name"]))
+    assert (len(paid_until(site, 10)), skipped_repeats(site)) == (1, surplus(9, name=moved["name"]))
 
 
 def test_strict_accepts_a_move_after_a_manual_run_and_its_start_avoids_the_page(site):
@@ -515,9 +524,9 @@ def test_strict_accepts_a_move_after_a_manual_run_and_its_start_avoids_the_page(
     site.advance(8)
     site.cli("trigger demo/tick")
     site.drain()
-    warning = site.deploy(file=[payment(9)], options="--strict")
+    warning = site.deploy(file=[payment(9, **FIXED)], options="--strict")
     assert f"may have run at {at(8)}" in warning
-    site.deploy(file=[payment(9) | advised_keys(warning)], options="--strict")
+    site.deploy(file=[payment(9, **FIXED) | advised_keys(warning)], options="--strict")
     assert (paid_until(site, 33), outstanding(site)) == ([8, 33], [("tick", 6, "missed_window")])
 
 
@@ -558,8 +567,9 @@ def test_a_payout_that_was_triggered_after_its_load_failed(site):
     assert f"demo/tick will skip {at(7)}" in site.deploy(file=[load(7), payout()])
     assert (paid_until(site, 8), outstanding(site)) == (
         [6],
-        [("load", 6, "exit"), ("tick", 6, "not_succeeded"), *surplus(7)],
+        [("load", 6, "exit"), ("tick", 6, "not_succeeded")],
     )
+    assert skipped_repeats(site) == surplus(7)
 
 
 def test_an_origin_beside_listed_times_keeps_the_rule_of_half_an_interval(site):

@@ -16,9 +16,12 @@ from tests.support.recovering import UNNEEDED, Person
 
 
 def moved_payment(tmp_path, **settings):
+    """The edit also changes the work, so that the skip is outstanding."""
     site = Site(tmp_path)
     for hour in (6, 7):
-        payment = hourly("tick", "pay", cron=f"0 {hour} * * *", idempotent=False, **{"required": False} | settings)
+        payment = hourly(
+            "tick", f"pay-{hour}", cron=f"0 {hour} * * *", idempotent=False, **{"required": False} | settings
+        )
         site.deploy(file=[payment, hourly("receipt", after="tick", required=False)])
         site.advance(6, work=True)
     return site

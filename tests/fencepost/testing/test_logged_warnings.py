@@ -28,12 +28,12 @@ def payments():
     return paid
 
 
-def test_a_schedule_that_is_moved_to_a_later_hour_pays_once_and_logs_the_skip(payments, logged):
+def test_a_schedule_that_is_moved_to_the_next_local_date_pays_once_and_logs_the_skip(payments, logged):
     client = Client(now=START)
     client.put_schedule("shop/pay", task="pay", cron="0 6 * * *")
     client.advance(timedelta(hours=7))
     assert logged() == []
-    moved = client.put_schedule("shop/pay", task="pay", cron="0 9 * * *")
+    moved = client.put_schedule("shop/pay", task="pay", cron="0 1 * * *", timezone="Etc/GMT-12")
     client.advance(timedelta(hours=7))
     assert (len(payments), logged()) == (1, moved.warnings)
     assert "shop/pay will skip" in logged()[0]

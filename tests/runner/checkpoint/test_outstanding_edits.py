@@ -107,10 +107,11 @@ async def test_a_retiming_records_every_time_that_it_leaves_out_for_a_required_d
     assert sorted(site.work()) == [(name, hour * 60) for name in ("load", "payout") for hour in (30, 32)]
 
 
-async def test_a_left_out_day_may_have_run_once_the_retiming_is_rolled_back():
+@pytest.mark.parametrize(("hour", "items"), [(18, []), (7, [(True, None)])])
+async def test_after_another_retiming_a_left_out_day_is_withdrawn_or_may_have_run(hour, items):
     site = await site_with(schedule(cron="0 18 * * *"))
     site.succeed(site.due(18 * 60))
     site.clock.now_ms = site.at_ms(36 * 60)
     await site.apply(schedule(cron="0 6 * * *"))
-    await site.post("/v1/apply", {"schedules": [schedule(cron="0 18 * * *")]}, force="true")
-    assert [(each["may_have_run"], command_of(each)) for each in await site.items()] == [(True, None)]
+    await site.post("/v1/apply", {"schedules": [schedule(cron=f"0 {hour} * * *")]}, force="true")
+    assert [(each["may_have_run"], command_of(each)) for each in await site.items()] == items

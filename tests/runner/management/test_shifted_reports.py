@@ -288,7 +288,7 @@ async def test_an_apply_warns_of_a_coming_occurrence_that_it_does_not_shift(
 async def test_a_later_day_in_a_month_that_is_paid_early_or_waits_is_a_repeat(shift):
     desk = await Desk.declared(shift)
     desk.live_until("01-23 12:00" if shift is PREVIOUS else "01-25 12:00")
-    (caution,) = (await desk.edit(cron="0 9 28 * *"))["cautions"]
+    (caution,) = (await desk.edit(cron="0 9 28 * *", command={"argv": ["bonus"]}))["cautions"]
     assert (caution["kind"], caution["old_time"]) == ("repeated_period", SUNDAY)
     desk.live_until("01-31")
     assert [nominal for nominal, _ in desk.payments] == ["01-25"]
@@ -301,7 +301,7 @@ async def test_a_later_hour_of_a_date_that_is_paid_early_or_waits_is_no_repeat(s
     assert await desk.warnings(cron="0 15 25 * *") == ""
     desk.live_until("01-27")
     assert desk.outstanding() == {}
-    assert "will skip" in await desk.warnings(cron="0 15 28 * *")
+    assert "will skip" in await desk.warnings(cron="0 15 28 * *", command={"argv": ["bonus"]})
     desk.live_until("01-31")
     assert [nominal for nominal, _ in desk.payments] == ["01-25"]
 

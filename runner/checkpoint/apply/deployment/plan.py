@@ -8,7 +8,7 @@ import msgspec
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
+from fencepost.runner.checkpoint.ops.schedule_ops import Omitted, Withdrawal
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
@@ -58,6 +58,7 @@ class Deployment:
     required_times: dict[str, tuple[int, ...]] = field(default_factory=dict)
     served: dict[str, tuple[ServedPeriod, ...]] = field(default_factory=dict)
     omitted: dict[str, list[Omitted]] = field(default_factory=dict)
+    withdrawals: list[Withdrawal] = field(default_factory=list)
     cautions: list[Caution] = field(default_factory=list)
 
     @property

@@ -103,6 +103,7 @@ def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
     if not unchecked:
         plan.left_out_ms = {each.caution.schedule: each.left_out_ms for each in findings if each.left_out_ms}
         plan.required_times = {each.caution.schedule: each.required_times for each in findings if each.required_times}
+        plan.withdrawals = [each for each in op.review.withdrawals or () if now_ms < each.until_ms]
     elif op.review.is_strict:
         return OpResult("refused", "stale_plan")
     for spec in unchecked:

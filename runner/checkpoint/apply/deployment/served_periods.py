@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from msgspec import json
+from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
@@ -43,6 +43,7 @@ def _merge(periods: Sequence[ServedPeriod]) -> ServedPeriod:
     from_ms = min(each.from_ms for each in periods)
     until_ms = max(each.until_ms for each in periods)
     merged = replace(periods[0], end_ms=until_ms, from_ms=from_ms, until_ms=until_ms, is_merged=True)
+    merged = replace(merged, dates=UNSET, holders=UNSET)  # no one run accounts for several periods
     return replace(merged, guards_undeclared=periods[-1].guards_undeclared)  # the latest has it if any does
 
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.admission import decide_permit, with_utc_offset
 from fencepost.runner.checkpoint.apply.once import recording
+from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
 from fencepost.runner.checkpoint.apply.short_path import periods
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
@@ -16,7 +17,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
-from fencepost.runner.checkpoint.tables import routine_events
+from fencepost.runner.checkpoint.tables import routine_events, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.worker.protocol import Accept, Acceptance, Finish
@@ -163,6 +164,9 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
         return None  # the general path clears that
     if not 0 <= finish.ended_ms <= MAX_TIMESTAMP_MS or cache.dependants(run.namespace, run.schedule):
         return None
+    schedule = cache.schedule_of(run)
+    if schedule.has_kept_work and surplus.skips_held_by(cache.db, schedule, due_ms(run)):
+        return None  # the general path judges them
     if (stamp := stamp_of(run)) is not None:
         if not periods.record_success(commit, run, stamp):
             return None

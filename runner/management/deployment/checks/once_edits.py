@@ -42,7 +42,7 @@ class Former(NamedTuple):
 
     @property
     def onces(self) -> list[Once]:
-        return _onces_of(self.row)
+        return onces_of(self.row)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,14 +87,14 @@ class OnceEdit:
         return self.verdict_on(day) == "settled"
 
 
-def _onces_of(row: Schedule) -> list[Once]:
+def onces_of(row: Schedule) -> list[Once]:
     """Return a row's `once`, and the former ones that still keep a replaced occurrence from running."""
     return [once for once in (row.spec.once, *(each.once for each in replaced_periods(row))) if once]
 
 
 def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
     rows = filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name)))
-    if spec.once or any(_onces_of(row) or row.omitted for row in rows):
+    if spec.once or any(onces_of(row) or row.omitted for row in rows):
         return not context.is_unchanged(spec)
     return may_need_search(context, spec) or (
         spec.full_name in context.created and bool(_known_dependants(context, spec))
@@ -129,7 +129,7 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     dependants = _known_dependants(context, spec)
     rows = _former_rows(context, spec) or _pruned_starts(context, [each for _, each in dependants])
     pers = [member.once.per for member in once_chains.members_from(context, spec)] + [per for per, _ in dependants]
-    if spec.shadow or not rows or not (pers or any(_onces_of(each) or each.omitted for each in rows)):
+    if spec.shadow or not rows or not (pers or any(onces_of(each) or each.omitted for each in rows)):
         return
     live = context.plan.live_row(spec)
     if live is not None and spec.max_runs is not None and live.planned_runs >= spec.max_runs:

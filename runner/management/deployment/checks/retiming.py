@@ -1,7 +1,7 @@
 """Finds the periods that a change of times repeats or leaves out. The state machine evaluates no calendar."""
 
 import dataclasses
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, TypeAlias
 
@@ -137,9 +137,17 @@ class Retiming:
 
 
 def read_retiming(
-    commit: Commit, spec: ScheduleSpec, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
+    commit: Commit,
+    spec: ScheduleSpec,
+    plan: Deployment,
+    declared: Mapping[FullName, ScheduleSpec],
+    withdrawn_ms: Collection[int] = (),
 ) -> Retiming | None:
-    """Return a definition's old and new calendar; None if its times stay, or it launches nothing."""
+    """Return a definition's old and new calendar; None if its times stay, or it launches nothing.
+
+    Args:
+        withdrawn_ms: the times of the skips that the apply deletes, which then count as no occurrences.
+    """
     row = plan.replaced.get(spec.full_name) or plan.rows.get(spec.full_name)
     if row is None or spec.shadow:
         return None
@@ -161,7 +169,8 @@ def read_retiming(
         return None
     root = coverage.root_of(commit.tables, row)
     now_ms = due_times.scheduled_now_ms(root, commit.now_ms)
-    times = coverage.recorded_times(commit.tables, row.schedule_id, (0, now_ms), 1, newest=True)
+    times = coverage.recorded_times(commit.tables, row.schedule_id, (0, now_ms), 1 + len(withdrawn_ms), newest=True)
+    times.difference_update(withdrawn_ms)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
     # A dependant inherits the skips of its upstream.

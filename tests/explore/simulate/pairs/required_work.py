@@ -4,7 +4,9 @@ Each due occurrence of required work has succeeded, was closed by a person or a 
 within its time limit, or has paged. So has a pause without an end that has stopped required work for a day.
 Conversely, nothing is outstanding that succeeded, was resolved, was excused or predates
 the setting. Work that is neither certainly due nor certainly exempt may be either, but stays outstanding once it is.
-An occurrence that a retiming adds to a period, unless it is idempotent, may be outstanding without being required.
+An occurrence that a retiming adds to a period, unless it is idempotent, may be outstanding without being required. It
+needs nobody only if other work of its schedule and period has succeeded, is resolved as done, unfinished or outstanding.
+An occurrence that a retiming left out needs nobody once another retiming has put its period's time in the future again.
 """
 
 import copy
@@ -75,6 +77,7 @@ class Accounts:
         wrong_since_s: the true time at which a wrong clock was trusted; None once it is rewound.
         is_calendar_unclear: a definition changed under that clock, so its true occurrences are not defined.
         unfinished: by work, the true time since which it has been seen unfinished, without anybody asking for it again.
+        withdrawn: a retiming gave their periods a later time, so they need nobody if their records are gone.
         repeated: somebody asked for them again, so they may be queued behind each other.
         stopped_since_s: the true time since which a pause has stopped required work.
     """
@@ -89,6 +92,7 @@ class Accounts:
     wrong_since_s: float | None = None
     is_calendar_unclear: bool = False
     unfinished: dict = field(default_factory=dict)
+    withdrawn: set = field(default_factory=set)
     repeated: set = field(default_factory=set)
     stopped_since_s: float | None = None
 
@@ -152,6 +156,7 @@ class RequiredWork:
         if (before.timetable, before.is_defined) != (after.timetable, after.is_defined):
             accounts.paused.clear()
         if before.timetable != after.timetable and accounts.wrong_since_s is None:
+            self._withdraw_day_left_out(after)
             self._count_day_left_out(before, after)
         # These changes stop, or cease to require, whatever has no outcome yet.
         released = set(before.required) - set(after.required)
@@ -160,10 +165,44 @@ class RequiredWork:
 
     def is_surplus(self, row):
         """Return whether a row may be the skip of a repeat. Retiming plans check that such a skip is needed."""
-        is_held_back = row.get("reason") == "earlier_definition" and bool(
-            row.get("outstanding") or row.get("resolution")
-        )
+        is_held_back = row.get("reason") == "earlier_definition"
         return is_held_back and self._has_retimed and self._oracle.has_forbidden_repeats
+
+    def is_accounted_surplus(self, row, history):
+        is_listed = bool(row.get("outstanding") or row.get("resolution"))
+        return self.is_surplus(row) and (is_listed or self._is_settled_repeat(work_of(row), history))
+
+    def _is_settled_repeat(self, work, history):
+        """Return whether work, or its upstream, was skipped as a repeat that another run or item accounts for."""
+        row = history.row_of(work)
+        if row is None and work.startswith(DEPENDANT):
+            return any(self._is_settled_repeat(work.replace(DEPENDANT, name), history) for name in (SCHEDULE, CHECK))
+        if row is None or not self.is_surplus(row) or history.is_outstanding(work):
+            return False
+        name, at_s = occurrence_of(work)
+        period_of = self._oracle.intent.timetable.period_of
+        for other in {*self._executions, *history.runs, *self._accounts.due, *self._accounts.exempt} - {work}:
+            other_name, other_s = occurrence_of(other)
+            is_manual = other_s is None and name == SCHEDULE
+            is_same_period = other_name == name and other_s is not None and period_of(other_s) == period_of(at_s)
+            if (is_manual or is_same_period) and self._accounts_for_period(other, history):
+                return True
+        return False
+
+    def _accounts_for_period(self, work, history):
+        row = history.row_of(work)
+        if row is not None and (row["state"] in UNFINISHED or history.is_outstanding(work)):
+            return True
+        has_succeeded = any(each.completed and each.end != "failed" for each in self._executions.get(work, ()))
+        return has_succeeded or self._resolved.outcome_of(work) == "done"
+
+    def _withdraw_day_left_out(self, after):
+        """Note the work that never ran, and whose period now has a time that is still to come."""
+        accounts, new = self._accounts, after.timetable
+        for work in {*accounts.due, *accounts.outstanding} - self._executions.keys():
+            at_s = occurrence_of(work)[1]
+            if at_s is not None and at_s < self._true_s() < new.due_s(new.period_of(at_s)):
+                accounts.withdrawn.add(work)
 
     def _count_day_left_out(self, before, after):
         """Count today's occurrence as due if a retiming has moved it from the future to the past."""
@@ -175,7 +214,9 @@ class RequiredWork:
         times = (occurrence_of(work) for work in (*self._accounts.due, *self._executions))
         had_occurrence = any(name != WEBHOOK_SCHEDULE and old.period_of(at_s or 0) == today for name, at_s in times)
         if new.due_s(today) < now_s < old.due_s(today) and not had_occurrence and not new.listed:
-            self._fell_due(f"{SCHEDULE} {timestamp(new.due_s(today))}", after)
+            work = f"{SCHEDULE} {timestamp(new.due_s(today))}"
+            self._fell_due(work, after)
+            self._accounts.withdrawn -= {work, _dependant_of(work)}
 
     def resumed(self, *, catches_up):
         accounts = self._accounts
@@ -264,7 +305,7 @@ class RequiredWork:
             elif work in self._rewound:
                 accounts.outstanding.pop(work, None)
             elif work in accounts.outstanding:
-                self._check_cleared(work, row)
+                self._check_cleared(work, row, history)
             else:
                 self._note_exemption(work, row, history)
         for row in history.outstanding:
@@ -326,11 +367,16 @@ class RequiredWork:
         violation = f"invariant 29: outstanding work took effect, and does not say that it may have run: {work}"
         self._oracle.require(is_flagged or is_failure or is_rewound or not has_effect, violation)
 
-    def _check_cleared(self, work, row):
-        """Only its own success or a resolution clears outstanding work."""
+    def _is_replaced(self, work, history):
+        is_withdrawn = work in self._accounts.withdrawn and history.row_of(work) is None
+        return is_withdrawn or self._is_settled_repeat(work, history)
+
+    def _check_cleared(self, work, row, history):
+        """Only its own success or a resolution clears outstanding work, unless a retiming caused its skip."""
         accounts = self._accounts
         is_done = work in accounts.succeeded and (row is None or _has_succeeded(row))
-        self._oracle.require(is_done or work in self._resolved, f"invariant 29: no longer outstanding: {work}")
+        is_closed = work in self._resolved or self._is_replaced(work, history)
+        self._oracle.require(is_done or is_closed, f"invariant 29: no longer outstanding: {work}")
         del accounts.outstanding[work]
         if not is_done:
             accounts.due.add(work)  # for when the resolution is undone
@@ -354,10 +400,11 @@ class RequiredWork:
     def _status_of(self, work, history):
         accounts, row = self._accounts, history.row_of(work)
         state = row and row["state"]
+        is_cancelled = work in accounts.cancelled and state not in _STOPPED_OTHERWISE
         return promises.Occurrence(
             has_succeeded=work in accounts.succeeded,
             is_unfinished=state in UNFINISHED or self._awaits_upstream(work, row, history),
-            is_closed=work in self._resolved or (work in accounts.cancelled and state not in _STOPPED_OTHERWISE),
+            is_closed=work in self._resolved or is_cancelled or self._is_replaced(work, history),
             is_outstanding=history.is_outstanding(work),
         )
 

@@ -443,9 +443,11 @@ class PairScenario(Deployment):
             return  # a wrong clock had made it look past, and a rewind plans no resolved occurrence
         await asyncio.sleep(until_next_s + 3)
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
-            skips = (await self._inspect()).skips
+            await self._inspect()
+            history = await self.read_history()
             due = timestamp(round(since_s + until_next_s))
-            is_surplus = any(oracle.required.is_surplus(row) for row in skips if row["scheduled_for"] == due)
+            skips = (row for row in history.skips if row["scheduled_for"] == due)
+            is_surplus = any(oracle.required.is_accounted_surplus(row, history) for row in skips)
             waits_a_day = is_surplus and oracle.intent.timetable.is_daily
             oracle.require(
                 has_run() or waits_a_day or not oracle.expects_occurrences(),

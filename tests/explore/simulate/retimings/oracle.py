@@ -11,6 +11,8 @@ HOUR_S = 3_600
 PAYMENT = "payment"
 LONGEST_GAP_S = 1.75 * HOUR_S
 """An apply warns of a longer gap between two runs of an interval."""
+_TOKYO_MIDNIGHT = 15
+"""From this hour in UTC, the plans' two zones have different dates."""
 
 
 class Launch(NamedTuple):
@@ -26,6 +28,11 @@ def seconds_of(at):
 
 def hour_of(at):
     return int(seconds_of(at) // HOUR_S)
+
+
+def _work_of(name):
+    """A rename adds a suffix."""
+    return name.partition("-")[0]
 
 
 def _hours_of(row):
@@ -48,7 +55,7 @@ class Oracle:
         self._launches, self._paid, self._excused, self._restored = [], [], set(), set()
         self.has_origin = self.is_pruned = False
         self.made_up = {}
-        self._edits_s = []
+        self._edits_s, self._successes, self._zones = [], [], set()
 
     def launches(self):
         return self._launches
@@ -69,6 +76,8 @@ class Oracle:
         return self._launches[-1]
 
     def finished(self, launch, outcome):
+        if outcome == "succeeded":
+            self._successes.append(launch)
         if outcome != "succeeded" and not launch.name.startswith(PAYMENT):
             self._excused.add(hour_of(launch.at))
 
@@ -76,7 +85,8 @@ class Oracle:
         """Record that an apply has named an occurrence that it leaves out, or that the operator let one pass."""
         self._excused.add(hour_of(at))
 
-    def edited(self):
+    def edited(self, zone):
+        self._zones.add(zone)
         self._edits_s.append(self._now_s())
 
     def restored(self):
@@ -89,8 +99,7 @@ class Oracle:
         for row in (each for each in rows if each["reason"] == "earlier_definition"):
             at = row["scheduled_for"]
             self.counts["surplus occurrences"] += 1
-            if not row.get("outstanding"):
-                self._report(f"the surplus occurrence of {at} is not outstanding")
+            self._check_surplus(row, rows)
             if not self.is_pruned and hour_of(at) not in self._served_by(paid | self._restored):
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
         if self.has_origin:
@@ -98,6 +107,27 @@ class Oracle:
             return
         for hour in sorted(set(hours) - paid - self._excused - outstanding):
             self._report(f"the period from {timestamp(hour * HOUR_S)} is neither paid nor outstanding")
+
+    def _check_surplus(self, skip, rows):
+        """A skip needs nobody only if its own work has succeeded in its period, or is outstanding there already."""
+        at, work = skip["scheduled_for"], _work_of(skip["schedule"])
+        hour = hour_of(at)
+        successes = [each for each in self._successes if _work_of(each.name) == work]
+        if not skip.get("outstanding"):
+            self.counts["settled repeats"] += 1
+            others = (row for row in rows if row.get("outstanding") and _work_of(row["schedule"]) == work)
+            accounted = {
+                *(hour_of(each.at) for each in successes),
+                *(each for row in others for each in _hours_of(row)),
+            }
+            if hour not in self._served_by(accounted):
+                self._report(f"the surplus occurrence of {at} is not outstanding")
+            return
+        is_on_record = not self.is_pruned and hour not in self._restored
+        has_one_date = (len(self._zones) == 1 or hour % 24 < _TOKYO_MIDNIGHT) and not self.has_origin
+        has_succeeded = any(hour_of(each.at) == hour and each.run_id not in self.made_up for each in successes)
+        if is_on_record and has_one_date and has_succeeded:
+            self._report(f"the surplus occurrence of {at} pages, although its work has succeeded")
 
     def _check_gaps(self, explained_hours):
         """Bound the time between the payments of an interval. An hour that is explained ends a gap like a payment."""

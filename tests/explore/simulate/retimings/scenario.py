@@ -46,7 +46,7 @@ class RetimingScenario(Deployment):
 
     async def _apply(self, *dependants):
         reply = await self._require("apply", {"schedules": [self._root | self._trigger(), *dependants]})
-        self.oracle.edited()
+        self.oracle.edited(self._times[1])
         for caution in reply.get("cautions", ()):
             if caution["kind"] == "skipped_period":
                 self.oracle.left_out(caution["old_time"])

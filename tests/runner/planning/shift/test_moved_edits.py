@@ -10,6 +10,8 @@ from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 TWO_DAYS_EARLIER = {"to": "previous", "days": 2}
 MONTHLY = {"once": {"id": "salary", "per": "month"}}
 
+BONUS = {"command": {"argv": ["bonus"]}}
+
 
 @pytest.mark.parametrize(
     "edit",
@@ -46,7 +48,7 @@ async def test_a_later_day_of_the_month_does_not_repeat_an_early_payment(once):
     await payroll.edit(cron="0 9 28 * *")
     payroll.live_until("03-01")
     assert payroll.payments == [("01-25", "01-23"), ("02-28", "02-27")]
-    assert list(payroll.outstanding()) == ([] if once else ["01-28"])
+    assert payroll.outstanding() == {}
 
 
 @pytest.mark.parametrize(
@@ -471,15 +473,14 @@ async def test_a_pause_keeps_a_payday_that_a_holiday_moves_into_the_past_behind_
     assert (payroll.payments, payroll.outstanding()) == ([], dict.fromkeys(["02-24", "02-26"], "missed_window"))
 
 
-@pytest.mark.parametrize("is_pruned", [False, True])
-@pytest.mark.parametrize("target", [{}, {"command": {"argv": ["bonus"]}}], ids=["same work", "other work"])
+@pytest.mark.parametrize(("is_pruned", "target"), [(True, {}), (False, BONUS), (True, BONUS)])
 async def test_the_advice_on_a_repeat_asks_for_a_check_if_only_missing_history_caused_its_skip(is_pruned, target):
     payroll = await Payroll.declared(PREVIOUS, since="01-02", cron="0 9 5 * *", retention_s=3_600)
     payroll.live_until("01-06")
-    await payroll.edit(cron="0 9 28 * *", **target)
-    payroll.live_until("01-29")
     if is_pruned:
         payroll.prune_history()
+    await payroll.edit(cron="0 9 28 * *", **target)
+    payroll.live_until("01-29")
     assert payroll.outstanding() == {"01-28": "earlier_definition"}
     advice = describe(payroll.db, payroll.record("01-28"), without_polls, VERSION)
     assert ("check whether that work was done" in advice.guidance) == is_pruned
