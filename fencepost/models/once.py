@@ -20,6 +20,7 @@ PERIOD_WITHOUT_OCCURRENCE: Final = "period_without_occurrence"
 EARLIER_PERIOD_OPEN: Final = "earlier_period_open"
 LATER_PERIOD_RAN: Final = "later_period_ran"
 PERIOD_OUT_OF_RANGE: Final = "period_out_of_range"
+PERIOD_NEEDED: Final = "period_needed"
 TRIGGER_REFUSALS: Final = frozenset(
     {
         PERIOD_HELD,
@@ -28,6 +29,7 @@ TRIGGER_REFUSALS: Final = frozenset(
         EARLIER_PERIOD_OPEN,
         LATER_PERIOD_RAN,
         PERIOD_OUT_OF_RANGE,
+        PERIOD_NEEDED,
     }
 )
 """The codes with which `once` refuses a trigger. A backfill omits an occurrence with one of the first two."""

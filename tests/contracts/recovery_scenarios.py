@@ -63,7 +63,9 @@ async def held_period():
     daily |= {"params": {"dry_run": {"default": False}}}
     await site.apply(daily)
     async with serving(site.owner) as at:
-        await at.ask(200, "POST /v1/trigger", occurrences.NAME | {"params": {"dry_run": True}}, key=site.key())
+        test = occurrences.NAME | {"params": {"dry_run": True}}
+        await at.ask(409, "POST /v1/trigger", test, key=site.key())
+        await at.ask(200, "POST /v1/trigger", test | {"period": "2026-01-01"}, key=site.key())
         site.drain()
         site.advance(12)
         await at.ask(200, "GET /v1/runs?outstanding=true")

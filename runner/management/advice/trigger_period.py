@@ -4,7 +4,7 @@ The permit alone prevents a repeat. These checks keep a manual run from taking a
 which needs the calendar, so the owner makes them before it proposes the run. Every search is bounded.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, date, datetime, time, timedelta
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -14,17 +14,20 @@ from fencepost.models.once import (
     EARLIER_PERIOD_OPEN,
     LATER_PERIOD_RAN,
     PERIOD_HELD,
+    PERIOD_NEEDED,
     PERIOD_OUT_OF_RANGE,
     PERIOD_POSSIBLY_HELD,
     PERIOD_WITHOUT_OCCURRENCE,
     Once,
 )
+from fencepost.models.params import ParamValue
 from fencepost.models.periods import period_argument, period_label
 from fencepost.runner.calendar import next_run, occurrences
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.failures import is_work_of_period
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, named_ms
@@ -32,6 +35,7 @@ from fencepost.runner.checkpoint.tables import coverage, nearby_runs, outstandin
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import local_date, period_dates, times_in_any_zone
+from fencepost.runner.management.advice.manual_params import default_params
 from fencepost.runner.management.advice.manual_period import read_timing
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.outstanding import describe, without_polls
@@ -40,6 +44,7 @@ from fencepost.runner.management.advice.repeat_evidence import backfill_action
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s, occurrence_offset_s, run_offset_s
+from fencepost.runner.params import ParamError, resolve_values
 from fencepost.runner.planning.moves import Placed
 
 MAX_EXAMINED: Final = 400
@@ -181,6 +186,7 @@ def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Ite
         return filter(None, (_check_holder(period, holding), _check_possible_hold(period, holding)))
     # A person who triggers after a failure means that work, so an earlier period comes before the calendar.
     checks: tuple[Callable[[], Objection | None], ...] = (
+        lambda: _check_shifted_payday(period, holding),
         lambda: _check_holder(period, holding),
         lambda: _check_earlier_records(period, newest),
         lambda: _check_earlier_occurrences(period),
@@ -189,6 +195,62 @@ def find_objections(period: TriggerPeriod, *, besides: Run | None = None) -> Ite
         lambda: _check_later(period, newest),
     )
     return filter(None, (check() for check in checks))
+
+
+def check_params(period: TriggerPeriod, given: Mapping[str, ParamValue]) -> Objection | None:
+    """Refuse other parameters unless the period is named. A test would otherwise keep the real work from running."""
+    values = resolve_values(period.schedule.spec.params or {}, given)
+    if isinstance(values, ParamError) or values == default_params(period.schedule) or period.occurrence_ms() is None:
+        return None  # the state machine or `_check_calendar` has the better refusal, if any
+    problem = f"a run with other parameters would take {period.name}, and keep that period's usual run from launching"
+    option = f"--period {period.argument}" if period.commit.has(Feature.NAMED_PERIODS) else "--force and --because"
+    fix = (
+        "for tests, declare a separate schedule with `manual = true`;"
+        f" only if this run does the work of {period.name}, add {option}"
+    )
+    return Objection(PERIOD_NEEDED, problem, fix)
+
+
+def _check_shifted_payday(period: TriggerPeriod, holding: Holding) -> Objection | None:
+    """A person who triggers near a shifted payday may well mean that payment, which belongs to the next period."""
+    if holding.holders and not _is_paid(holding):
+        return None  # the current period's own run needs attention first
+    if (following := _shifted_into(period)) is None or _is_paid(following.holding()):
+        return None
+    name = period.schedule.spec.qualified_name
+    problem = (
+        f"the occurrence of {following.name} is shifted into {period.name} and has not been done,"
+        f" but a plain trigger does the work of {period.name}"
+    )
+    if not period.commit.has(Feature.NAMED_PERIODS):
+        fix = f"see `fencepost why {name}`; if you mean {period.name}, {_MANUAL}"
+    elif not following.is_still_to_come():
+        fix = _advise_on_past(following, following.occurrence_ms() or 0)
+    elif (objection := next(find_objections(following), None)) is not None:
+        fix = objection.fix
+    else:
+        fix = f"to do the work of {following.name} now, run `fencepost trigger {name} --period {following.argument}`"
+    if holding.holders:
+        return Objection(PERIOD_HELD, f"{problem}, which is held by {describe_holder(holding.holders[0])}", fix)
+    if period.commit.has(Feature.NAMED_PERIODS):
+        fix = f"if you mean {period.name}, add --period {period.argument}; otherwise, {fix}"
+    return Objection(PERIOD_NEEDED, problem, fix)
+
+
+def _shifted_into(period: TriggerPeriod) -> TriggerPeriod | None:
+    """Return the next period, if `shift` makes its occurrence due before this one is over."""
+    first = period.next_period_start() if period.root.spec.shift else None
+    if first is None:
+        return None
+    following = TriggerPeriod(period.commit, period.schedule, period.once, period.commit.now_ms, named=first)
+    at_ms = following.calendar_time_ms()
+    if at_ms is None or _is_beyond_max_runs(following, at_ms):
+        return None
+    return following if period.date_of_time(due_times.due_ms(period.root, at_ms)) <= period.dates.last else None
+
+
+def _is_paid(holding: Holding) -> bool:
+    return any(each.result in {"succeeded", "resolved_done"} for each in holding.holders)
 
 
 def check_named_occurrence(period: TriggerPeriod) -> Objection | None:
@@ -235,11 +297,13 @@ def word_refusal(period: TriggerPeriod, objection: Objection) -> str:
     records = [outstanding.record_at(db, key) for key in keys]
     own = [each for each in records if period.dates.includes(period.date_of(each))]
     record = next(iter(own or records), None)
-    if record is None or objection.fix.endswith(fix := _advise_on_work(period, record)):
+    if record is None:
         return f"{objection.problem}; {objection.fix}"
+    fix = _advise_on_work(period, record)
     label = period_label(period.once.per, period_dates(period.once.per, period.date_of(record)).first)
     text = f"the work of {label} is outstanding; {fix}. This trigger is refused because {objection.problem}"
-    if period.is_named and not own:  # the caller has ruled out that work
+    may_mean_other_work = objection.code == PERIOD_NEEDED or (period.is_named and not own)
+    if may_mean_other_work and not objection.fix.endswith(fix):
         text += f"; {objection.fix}"
     if (count := outstanding.count_of_work(db, schedule.spec.namespace, schedule.schedule_id)) > 1:
         text += f". `fencepost runs --outstanding --schedule {schedule.spec.qualified_name}` lists all {count:,} items"

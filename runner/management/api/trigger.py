@@ -17,6 +17,7 @@ from fencepost.runner.management.advice.trigger_period import (
     Objection,
     TriggerPeriod,
     check_named_occurrence,
+    check_params,
     find_objections,
     word_refusal,
 )
@@ -94,5 +95,5 @@ def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, com
         op = replace(op, replaces_ms=due_ms)
     if op.force:
         return _change(op)
-    _refuse(period, next(find_objections(period), None))
+    _refuse(period, check_params(period, op.params or {}) or next(find_objections(period), None))
     return _change(replace(op, checked_until_ms=period.day_ends_ms))

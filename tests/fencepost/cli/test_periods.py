@@ -44,7 +44,8 @@ class Payout(Site):
         self.skip(first * DAY + 360, last * DAY + 360, every=DAY)
 
     async def trigger(self, **params):
-        return (await self.named("/v1/trigger", params=params))["run_id"]
+        today = datetime.fromtimestamp(self.clock.now_ms // 1_000, UTC).date().isoformat()
+        return (await self.named("/v1/trigger", params=params, period=today if params else None))["run_id"]
 
     async def printed(self, line):
         return " ".join((await self.cli(line)).out.split())

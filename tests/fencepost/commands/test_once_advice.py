@@ -8,7 +8,7 @@ import pytest
 import fencepost
 from fencepost.testing.memory_voter import MemoryNode
 from tests.fencepost.commands.test_once_payments import PLAIN, Bank, payment
-from tests.support.once_shop import OnceShop
+from tests.support.once_shop import PARAMS, OnceShop
 
 MONTHLY = {"once": {"id": "pay", "per": "month"}}
 SHIFTED = MONTHLY | {"exclude": ["sat,sun"], "shift": {"to": "previous"}}
@@ -162,6 +162,80 @@ def test_a_refusal_first_names_the_failed_payment_of_next_month():
     assert "force" not in refusal
     assert shop.paste(refusal) == ["rerun"]
     assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([0, APRIL + 1, MAY + 1], [])
+
+
+def rent_from_10_april():
+    """May's rent is due on 30 April."""
+    shop = OnceShop(cron="0 9 1 * *", start="2021-04-10", **SHIFTED)
+    shop.go_to(APRIL + 30, 8)
+    return shop
+
+
+def test_a_trigger_just_before_a_shifted_payday_names_both_months_and_pays_the_next():
+    shop = rent_from_10_april()
+    refusal = shop.refused()
+    assert "2021-05 is shifted into 2021-04" in refusal
+    assert shop.paste(refusal) == ["trigger"]
+    assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([MAY + 1], [])
+
+
+def test_after_aprils_rent_the_refusal_offers_mays_and_no_force():
+    shop = OnceShop(cron="0 9 1 * *", **SHIFTED)
+    shop.go_to(APRIL + 29, 12)
+    refusal = shop.refused()
+    assert "force" not in refusal
+    assert shop.paste(refusal) == ["trigger"]
+    shop.go_to(APRIL + 29, 13)
+    assert "shifted" not in shop.refused()
+    assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([0, APRIL + 1, MAY + 1], [])
+
+
+def test_a_trigger_after_a_missed_shifted_payday_offers_its_backfill():
+    shop = OnceShop(cron="0 9 1 * *", **SHIFTED)
+    shop.go_to(APRIL + 30, 8)
+    shop.cli("freeze")
+    shop.go_to(APRIL + 30, 20)
+    shop.cli("unfreeze")
+    shop.go_to(APRIL + 30, 21)
+    assert len(shop.outstanding()) == 1
+    assert shop.paste(shop.refused()) == ["backfill"]
+    assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([0, APRIL + 1, MAY + 1], [])
+
+
+def test_on_a_friday_that_also_pays_saturday_the_refusal_says_how_to_pay_friday():
+    shop = OnceShop(exclude=["sat"], shift={"to": "previous"})
+    shop.go_to(4, 8)
+    (option,) = re.findall(r"if you mean 2021-03-05, add (--period \S+);", shop.refused())
+    shop.cli(f"trigger shop/pay {option}")
+    assert (shop.paid_until(6), shop.outstanding()) == (list(range(7)), [])
+
+
+def test_a_dry_run_is_refused_before_it_takes_the_period():
+    shop = OnceShop(cron="0 9 25 * *", **MONTHLY)
+    shop.go_to(APRIL + 20, 12)
+    refusal = shop.refused("trigger shop/pay --param dry_run=true")
+    assert "would take 2021-04" in refusal
+    assert "a separate schedule with `manual = true`" in refusal
+    with pytest.raises(fencepost.Conflict, match="would take 2021-04"):
+        shop.client.trigger("shop/pay", params={"dry_run": True})
+    shop.client.put_schedule("shop/test", task="pay", manual=True, params=PARAMS)
+    shop.cli("trigger shop/test --param dry_run=true")
+    assert (shop.paid_until(APRIL + 30), shop.outstanding()) == ([24, APRIL + 25], [])
+
+
+def test_parameters_with_their_default_values_need_no_period():
+    shop = OnceShop()
+    shop.cli("trigger shop/pay --param dry_run=false")
+    assert (shop.paid_until(0), shop.outstanding()) == ([0], [])
+
+
+def test_at_version_11_no_refusal_advises_naming_the_period(monkeypatch):
+    hold_at_version_11(monkeypatch)
+    shop = rent_from_10_april()
+    refusal = shop.refused()
+    assert ("shifted into" in refusal, "--period" in refusal) == (True, False)
+    refusal = OnceShop().refused("trigger shop/pay --param dry_run=true")
+    assert ("would take" in refusal, "--period" in refusal) == (True, False)
 
 
 def test_a_failure_after_a_change_of_hour_does_not_suspect_another_run():

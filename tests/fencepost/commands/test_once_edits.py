@@ -150,7 +150,9 @@ def test_a_new_schedule_is_compared_with_the_last_one_that_had_its_id(bank, is_p
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2), [])
 
 
-@pytest.mark.parametrize(("option", "items"), [("", []), ("--param dry_run=true", [("01-02T18:00", "period_omitted")])])
+@pytest.mark.parametrize(
+    ("option", "items"), [("", []), ("--param dry_run=true --period 2026-01-02", [("01-02T18:00", "period_omitted")])]
+)
 def test_only_a_run_with_the_schedules_own_parameters_closes_the_day(bank, option, items):
     params = {"params": {"dry_run": {"default": False}}, "idempotent": True}  # so that only `once` counts the run
     begin(bank, "01-02T12:00", payment(LATE, **params))

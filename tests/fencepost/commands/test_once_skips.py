@@ -24,7 +24,7 @@ def no_other_tasks(monkeypatch):
 def after_test_run(**payout):
     shop = OnceShop(**payout)
     shop.add_dependant(required=False)
-    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.cli("trigger shop/pay --param dry_run=true --period 2021-03-01")
     shop.go_to(1, 12)
     return shop
 
@@ -206,7 +206,7 @@ def test_a_rerun_or_a_forced_backfill_in_a_held_period_warns():
 def test_the_forced_backfills_of_two_skips_in_one_period_pay_it_once():
     shop = OnceShop()
     shop.client.put_schedule("shop/pay", task="pay", cron="0 9 * * *", **UNDECLARED)
-    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.cli("trigger shop/pay --param dry_run=true --period 2021-03-01")
     shop.go_to(0, 12)
     shop.client.put_schedule("shop/pay", task="pay", cron="0 18 * * *", **UNDECLARED)
     shop.go_to(0, 19)
@@ -342,7 +342,7 @@ def test_a_new_zone_before_that_resolution_does_not_hide_the_dependant():
 def test_a_pause_excuses_the_dependant_of_a_test_run():
     shop = OnceShop()
     shop.add_dependant(required=True)
-    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.cli("trigger shop/pay --param dry_run=true --period 2021-03-01")
     shop.cli("disable shop/pay")
     assert (shop.paid_until(1), shop.outstanding()) == ([], [])
 

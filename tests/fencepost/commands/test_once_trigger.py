@@ -69,7 +69,7 @@ def test_the_occurrence_stays_settled_after_an_edit_of_once(once):
 
 def test_a_test_run_replaces_nothing_and_can_be_withdrawn():
     shop = OnceShop()
-    printed = shop.cli("trigger shop/pay --param dry_run=true")
+    printed = shop.cli("trigger shop/pay --param dry_run=true --period 2021-03-01")
     assert "replaces the" not in printed
     assert shop.paste(printed) == ["cancel"]
     assert (shop.paid_until(0), shop.outstanding()) == ([0], [])
@@ -78,7 +78,7 @@ def test_a_test_run_replaces_nothing_and_can_be_withdrawn():
 @pytest.mark.parametrize(("hour", "verb"), [(8, "trigger"), (10, "backfill")])
 def test_after_a_test_run_the_refusal_offers_a_forced_run_that_settles_the_occurrence(hour, verb):
     shop = OnceShop()
-    shop.cli("trigger shop/pay --param dry_run=true")
+    shop.cli("trigger shop/pay --param dry_run=true --period 2021-03-01")
     shop.go_to(0, hour)
     refusal = shop.refused()
     assert "not done" in refusal.partition("--force")[0]

@@ -143,6 +143,7 @@ def test_lost_edits_of_schedules_are_pointed_out_before_the_voters_start(
     assert "runs again at its old time, unless you apply its current definition first" in before_start
     assert f"export FENCEPOST_CONFIG={cluster}/operator.toml" in before_start
     assert "apply your schedule files again" in after_start.partition("fencepost unfreeze")[0]
+    assert "look for work that was done early" in after_start.partition("fencepost unfreeze")[0]
 
 
 def test_required_work_that_stays_paused_is_named(

@@ -122,7 +122,7 @@ def test_a_failed_holder_keeps_its_day_and_is_rerun(payouts):
 
 def test_a_test_run_leaves_its_day_outstanding_and_a_rerun_does_not_pay_it(payouts):
     payouts.put()
-    payouts.trigger(params={"dry_run": True})
+    payouts.trigger(params={"dry_run": True}, period=MONDAY.date().isoformat())
     payouts.until(5, hour=7)
     (skip,) = payouts.client.runs(outstanding=True)
     assert payouts.client.get_run(skip.run_id).period.is_blocked

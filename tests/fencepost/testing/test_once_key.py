@@ -48,7 +48,7 @@ def test_a_later_time_on_a_paid_day_is_skipped_and_needs_nobody(client, paid):
 
 def test_a_test_run_makes_the_occurrence_outstanding_although_it_is_not_required(client, paid):
     put(client, "0 6 * * *")
-    client.trigger("shop/pay", params={"dry_run": True})
+    client.trigger("shop/pay", params={"dry_run": True}, period=client.now.date().isoformat())
     client.advance(7 * HOUR)
     assert paid == ["test"]
     assert [run.reason for run in client.runs(outstanding=True)] == ["period_held"]

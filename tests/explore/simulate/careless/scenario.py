@@ -176,8 +176,10 @@ class CarelessScenario(CommandLineScenario):
         await self._restore(image)
 
     async def do_trigger(self, account, is_test):
-        triggered_s = self.cluster.now_s()
-        outcome = await self._command("trigger", self._name_of(account), *["--param", "dry_run=true"] * is_test)
+        triggered_s, options = self.cluster.now_s(), ["--param", "dry_run=true"] * is_test
+        outcome = await self._command("trigger", self._name_of(account), *options)
+        if named := re.search(r"add (--period \S+?)[.;]", str(outcome.error)):
+            outcome = await self._command("trigger", self._name_of(account), *options, *named[1].split())
         if outcome.succeeded:
             self.oracle.triggers[outcome.value["run_id"]] = triggered_s
         if outcome.succeeded and is_test:
