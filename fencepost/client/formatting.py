@@ -1,18 +1,22 @@
 """Text fragments that the CLI, console and MCP server share."""
 
+import re
 from collections.abc import Sequence
+from typing import Final
 
 from fencepost.models.cluster import PlacesForm
 from fencepost.models.wording import format_duration, plural
 
 __all__ = ["cell", "format_duration", "format_slots", "format_worker_scope", "plural", "printable"]
 
+_UNSAFE: Final = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Controls, line separators, overrides of the text's direction, and surrogates. `isprintable` would also reject the
+spaces and joiners of ordinary Japanese, Persian, Hindi and French."""
+
 
 def printable(text: str) -> str:
     """Replace line breaks and control characters, so that untrusted text cannot forge lines or control a terminal."""
-    if text.isprintable():
-        return str(text)  # drops a subclass, as the join does
-    return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
+    return str(_UNSAFE.sub("\N{REPLACEMENT CHARACTER}", text))  # drops a subclass
 
 
 def format_slots(groups: Sequence[PlacesForm], *, hide_unused: bool = False) -> str:

@@ -74,6 +74,9 @@ def read_forward(chunk: OutputForm, offset: int) -> Excerpt:
     """Split an output chunk requested at `offset` into lines, with any partial line, gap and next offset."""
     data = b64decode(chunk.data)
     lines, rest = _split_lines(data, may_grow=chunk.may_grow)
+    if len(lines) > 1 and not lines[-1].endswith(b"\n"):
+        # A chunk can end in mid-line even after the job has finished. The next one starts with this line.
+        rest = lines.pop()
     return Excerpt(
         start=chunk.offset,
         next=chunk.offset + len(data) - len(rest),

@@ -76,3 +76,18 @@ def test_escape_sequences_are_stripped_and_carriage_returns_applied(line: str, s
 def test_last_line_skips_trailing_blank_lines() -> None:
     assert last_line("no route\n\x1b[31mgave up\n\n") == "gave up"
     assert last_line("") == ""
+
+
+def test_finished_output_is_read_in_whole_lines_wherever_its_chunks_end():
+    lines = [f"строка номер {n}" for n in range(500)]
+    text, offset, found = "\n".join(lines).encode(), 0, []
+    while offset < len(text):
+        shown = read_forward(piece(text, offset, min(len(text), offset + 101)), offset)
+        found, offset = [*found, *shown.lines], shown.next
+    assert found == lines
+
+
+def test_any_script_is_shown_as_written_and_controls_are_not():
+    written = "完了\u3000しました می\u200cخواهم क्\u200dष 12\u202f000\u00a0€ \u200fשלום"  # noqa: RUF001 -- real words
+    assert plain(written) == written
+    assert plain("a\x07b\u202ec\u2028d\x9be") == "a\ufffdb\ufffdc\ufffdd\ufffde"
