@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import first_due, schedule_of
+from fencepost.client.records import AnyRun, first_due, last_attempt, schedule_of
 from fencepost.conditions import find_conditions, find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
 from fencepost.conditions.retrying import WORK_RETRYING
@@ -33,6 +33,8 @@ from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
 HOURS: Final = 12
+NEWEST_ROWS: Final = 20
+"""Runs are listed by scheduled time, so one that `shift` moved earlier precedes later successes."""
 ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
@@ -182,7 +184,7 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
 
     One-off jobs and schedules with over `INFREQUENT_RUNS` successes on a page count as frequent.
     """
-    newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=1), fresh_s=SLOW_REFRESH_S)
+    newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=NEWEST_ROWS), fresh_s=SLOW_REFRESH_S)
     frequent: set[str] = set()
     for _ in range(INFREQUENT_PASSES):
         call = api.runs(state="Succeeded", since=since, exclude=",".join(sorted(frequent)) or None, limit=ROWS)
@@ -193,7 +195,12 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
         if fetched.next_page is None:
             break
     ran = [run for run in fetched.rows if schedule_of(run) not in frequent and "/job:" not in schedule_of(run)]
-    return {"succeeded": fetched, "ran": ran, "newest": next(iter(newest.rows), None)}
+    return {"succeeded": fetched, "ran": ran, "newest": max(newest.rows, key=_ended_at, default=None)}
+
+
+def _ended_at(run: AnyRun) -> str:
+    attempt = last_attempt(run)
+    return (attempt and attempt.ended_at) or ""
 
 
 async def _load_activity(ctx: PageContext) -> PageData:

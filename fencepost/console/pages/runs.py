@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import Mapping
-from datetime import timedelta
+from dataclasses import replace
+from datetime import datetime, timedelta
 from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
+from fencepost.client.records import first_due
 from fencepost.console.account import PAGE_WAIT_S, Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.filters import (
@@ -44,9 +46,12 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
     call = api.runs(limit=ROWS).with_query(**query)
     unfinished = await ctx.count_unfinished(call) if "outstanding" in query else ""
-    fetched, newer, status = await asyncio.gather(
-        _load_rows(ctx, call.with_query(**bounds)), _count_newer(ctx, call, opened_at, is_newest), ctx.full_status()
+    later = call.with_query(since=_second_after(opened_at), limit=MAX_NEWER) if is_newest else None
+    fetched, (early, newer), status = await asyncio.gather(
+        _load_rows(ctx, call.with_query(**bounds)), _load_later(ctx, later), ctx.full_status()
     )
+    if early and fetched.value is not None:
+        fetched = replace(fetched, value=[*early, *fetched.rows])
     filters = {name: params[name] for name in FILTERS if params.get(name)}
     counts_all = not query.keys() - {"state"} and not ctx.session.is_namespace_scoped
     return {
@@ -80,9 +85,17 @@ async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[
     return await ctx.search(call, fresh_s=FRESH_S)
 
 
-async def _count_newer(ctx: PageContext, call: Read[list[RunOrRange]], opened_at: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call
-    """Fetch the number of rows after `opened_at`, up to `MAX_NEWER`; 0 on the first load or unless `is_newest`."""
-    if not is_newest or "top" not in ctx.params:
-        return 0
-    since = (ctx.now.fromisoformat(opened_at) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
-    return len((await ctx.read(call.with_query(since=since, limit=MAX_NEWER), fresh_s=FRESH_S)).rows)
+def _second_after(timestamp: str) -> str:
+    return (datetime.fromisoformat(timestamp) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+async def _load_later(ctx: PageContext, call: Read[list[RunOrRange]] | None) -> tuple[list[RunOrRange], int]:
+    """Fetch the rows that are scheduled after the page was opened. Return the early ones, and the number of others.
+
+    A run is early if its scheduled time is still to come, as after `shift`.
+    """
+    if call is None:
+        return [], 0
+    fetched = await (ctx.read(call, fresh_s=FRESH_S) if "top" in ctx.params else ctx.fetch(call, PAGE_WAIT_S))
+    early = [row for row in fetched.rows if datetime.fromisoformat(first_due(row)) > ctx.now]
+    return early, len(fetched.rows) - len(early)

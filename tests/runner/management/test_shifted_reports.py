@@ -161,6 +161,17 @@ async def test_the_console_shows_both_times():
     assert "to the previous business day" in schedule_page
 
 
+@pytest.mark.parametrize("path", ["runs", "runs?schedule=demo/tick", "runs?top=2026-01-23T11:00:00Z"])
+async def test_the_console_lists_a_run_that_started_before_its_scheduled_time(path):
+    desk = await Desk.declared(PREVIOUS)
+    desk.live_until("01-23 12:00")
+    async with console((desk.owner, desk.follower)) as site:
+        await site.sign_in()
+        page = await site.get(path)
+    assert desk.record("01-25").run_id in page
+    assert "1 newer" not in page
+
+
 async def test_the_overview_lists_a_payday_in_the_hour_before_its_shifted_time():
     desk = await Desk.declared(PREVIOUS)
     desk.live_until("01-23 08:30")
