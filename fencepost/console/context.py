@@ -25,6 +25,28 @@ SLOW_REFRESH_S: Final = 5.0
 """Cache lifetime for expensive queries."""
 
 
+class BadRequest(Exception):
+    """A request that the console cannot read. Its message is shown."""
+
+    def __init__(self, message: str, status: int = 400) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class MissingParameter(BadRequest, KeyError):
+    """Its argument is the parameter's name."""
+
+    def __str__(self) -> str:
+        return f"The request lacks the field “{self.args[0]}”. Start again from the console’s own pages."
+
+
+class Params(dict[str, str]):
+    """The parameters of a request. A page that needs a missing one responds with 400."""
+
+    def __missing__(self, name: str) -> str:
+        raise MissingParameter(name)
+
+
 @dataclass(frozen=True, slots=True)
 class PageContext:
     """The user, the untrusted path and query parameters, and the console's current time in UTC."""

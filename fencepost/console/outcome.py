@@ -25,6 +25,7 @@ from fencepost.models.wording import plural
 CONCURRENCY: Final = 20
 MAX_NOTES: Final = 20
 MAX_REASONS: Final = 3
+_AUDITED_FIELDS: Final = {"because": "reason", "evidence": "evidence", "attester": "name"}
 _PROGRESS: Final = {"rerun": "Queued {} for rerun", "resolve": "Resolved {}", "retry_now": "Ended the wait of {}"}
 _PARTICIPLES: Final = {"rerun": "rerun", "cancel": "cancelled", "resolve": "resolved", "retry_now": "retried"}
 
@@ -66,6 +67,9 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, ac
     Raises:
         Unauthenticated: the credential is no longer valid.
     """
+    for name, label in _AUDITED_FIELDS.items():
+        if name in fields and not fields[name].strip():
+            return not_sent(key, f"The {label} is blank, but the audit log needs it.")
     if isinstance(action, SelectionAction):
         if problem := check_confirmation(fields):
             return replace(not_sent(key, problem), is_final=True)

@@ -5,15 +5,17 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import cache
 from importlib.resources import files
-from typing import Final
+from typing import Any, Final
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
+from jinja2.utils import missing
 from markupsafe import Markup
 
 from fencepost.client.formatting import plural
 from fencepost.client.records import printed_name
 from fencepost.client.review import STILL_WANTED
 from fencepost.console.causes import run_time
+from fencepost.console.context import MissingParameter, Params
 from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
 from fencepost.console.output import plain
 from fencepost.console.outstanding import dialog_fields, run_button
@@ -40,6 +42,15 @@ _REPLACEMENTS: Final = {code: "\N{REPLACEMENT CHARACTER}" for codes in _CONTROL_
 _AGES: Final = re.compile(r"(<time [^>]*data-age[^>]*>)[^<]*")
 
 
+class _Undefined(StrictUndefined):
+    """Using an undefined value is a bug, unless the request should have supplied it."""
+
+    def __init__(self, hint: str | None = None, obj: object = missing, name: str | None = None, **rest: Any) -> None:  # noqa: ANN401 - Jinja's
+        if isinstance(obj, Params):
+            hint, rest["exc"] = name, MissingParameter
+        super().__init__(hint, obj, name, **rest)
+
+
 class Renderer:
     """The console's Jinja environment, which compiles each template on first use and renders it to HTML."""
 
@@ -48,7 +59,7 @@ class Renderer:
         self._templates = Environment(
             loader=PackageLoader("fencepost.console"),
             autoescape=True,
-            undefined=StrictUndefined,
+            undefined=_Undefined,
             trim_blocks=True,
             lstrip_blocks=True,
             auto_reload=False,

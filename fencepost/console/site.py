@@ -20,7 +20,7 @@ from fencepost.config.console_file import ConsoleConfig
 from fencepost.config.invitation import Invitation
 from fencepost.console.actions import ACTIONS, AnyAction
 from fencepost.console.api_proxy import ApiProxy, api_disabled
-from fencepost.console.context import PageContext
+from fencepost.console.context import BadRequest, PageContext, Params
 from fencepost.console.form_keys import FormKey, FormKeys
 from fencepost.console.frame import build_frame
 from fencepost.console.guard import rejection_reason
@@ -112,6 +112,8 @@ class Site:
                 return await handler(request)
             except ConnectionError:
                 raise  # the browser disconnected
+            except BadRequest as error:
+                return self._error_page(request, error.status, str(error))
             except Exception as error:  # noqa: BLE001 - a bug in one page must not stop the console
                 frames = [
                     f"{each.filename}:{each.lineno}"
@@ -208,7 +210,7 @@ class Site:
 
     def _context(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
         """Build the page context; form fields override path parameters, which override the query."""
-        params = {**request.query, **request.match_info, **(form or {})}
+        params = Params({**request.query, **request.match_info, **(form or {})})
         return PageContext(session, params, self._now())
 
     def _common_data(self, request: web.Request) -> dict[str, object]:
@@ -434,8 +436,14 @@ def _relative_url(request: web.Request) -> str:
 
 
 async def _read_form(request: web.Request) -> dict[str, str]:
-    """Return the fields of a form, as text."""
-    return {name: value for name, value in (await request.post()).items() if isinstance(value, str)}
+    """Return the fields of a form, as text. Raises `BadRequest` if it cannot be read."""
+    try:
+        fields = await request.post()
+    except web.HTTPRequestEntityTooLarge:
+        raise BadRequest("The form is larger than 1 MiB. Shorten its text, or select fewer runs.", 413) from None
+    except (ValueError, LookupError):  # the latter for an unknown charset
+        raise BadRequest("The form is malformed, or is not UTF-8. Reload the page and submit it again.") from None
+    return {name: value for name, value in fields.items() if isinstance(value, str)}
 
 
 def _html_response(text: str, status: int = 200) -> web.Response:
