@@ -143,7 +143,7 @@ REFUSED: Final = {
     "holds": {"description": "The namespace's storage usage.", "type": "string"},
     "quota": {"description": "`holds` as fields: namespace, unit, used, limit and added.", "type": "object"},
     "cautions": {
-        "description": "Why a strict apply was refused.",
+        "description": "Why an apply was refused.",
         "type": "array",
         "items": {"$ref": "#/components/schemas/Caution"},
     },

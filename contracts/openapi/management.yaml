@@ -1656,8 +1656,8 @@ paths:
       - name: force
         in: query
         required: false
-        description: Add a copy of a schedule that the body omits, and run a past `at` even if another schedule
-          ran the same target at that time.
+        description: Apply although it would repeat work that is not idempotent, or lose required work without a
+          record. Otherwise that is refused, usually with the code `unsafe_edit` or `possible_duplicate`.
         schema:
           type: boolean
           default: false
@@ -13019,7 +13019,7 @@ components:
           description: '`holds` as fields: namespace, unit, used, limit and added.'
           type: object
         cautions:
-          description: Why a strict apply was refused.
+          description: Why an apply was refused.
           type: array
           items:
             $ref: '#/components/schemas/Caution'

@@ -87,7 +87,7 @@ def definition(name: str) -> Read[ApplyBody]:
 def apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[Applied]:
     """Build the request that creates or updates definitions atomically. Only the server validates a raw body.
 
-    `force` runs a past `at` even if another schedule already ran the same target at that time.
+    `force` accepts repeated or lost work.
     """
     return Change(APPLY.path, APPLY.model, {"force": force}, msgspec.json.encode(body))
 

@@ -53,10 +53,10 @@ def register(commands: Commands) -> None:
     apply.add_argument("--prune", action="store_true", help=description)
     description = "also prune this namespace, to delete its last schedule; repeatable"
     apply.add_argument("--namespace", type=_name, action="append", default=[], metavar="NS", help=description)
-    description = "change nothing if the apply would infer a rename, or might repeat or drop work"
+    description = "also refuse an apply that infers a rename, or only might repeat or drop work"
     apply.add_argument("--strict", action="store_true", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
-    description = "allow a copy of an omitted schedule, or a past `at` at which another schedule ran the same target"
+    description = "apply although it would repeat work that is not idempotent, or lose required work without a record"
     apply.add_argument("--force", action="store_true", help=description)
 
 

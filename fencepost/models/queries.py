@@ -384,8 +384,8 @@ class ApplyQuery(Struct, kw_only=True):
 
     Attributes:
         dry_run: Report the changes without applying them.
-        force: Add a copy of a schedule that the body omits, and run a past `at` even if another schedule ran the same
-            target at that time.
+        force: Apply although it would repeat work that is not idempotent, or lose required work without a record.
+            Otherwise that is refused, usually with the code `unsafe_edit` or `possible_duplicate`.
         base64_args: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
             `base64_not_decoded` if a connected worker would take that text for the bytes.
         source: Where the definitions were written. Without it, stored ones keep their source and new ones have none.

@@ -131,7 +131,7 @@ def run(
 
         operator = load_client(folder / "operator.toml")
         client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
-        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules)
+        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules, force=live)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         if platform.system() != "Linux":
             write(_OFF_LINUX)

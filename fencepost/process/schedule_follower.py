@@ -108,15 +108,18 @@ class ScheduleFollower:
         now_ms: Callable[[], int],
         *,
         modules: Sequence[str] = (),
+        force: bool = False,
     ) -> None:
         """Report runs from now on; nothing is applied yet.
 
         Args:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
             modules: their declared schedules count as part of the file.
+            force: apply also what would repeat or lose work.
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._modules, self._label = modules, str(file or ", ".join(modules))
+        self._force = force
         self._file_versions: _Versions | None = None
         self._last_error = ""
         self._replaced_workers: set[str] | None = None
@@ -266,7 +269,7 @@ class ScheduleFollower:
     ) -> Applied:
         """Apply the definitions. The cluster treats the names that left the file as `apply --prune` would."""
         body = replace(body, withdrawn=tuple(sorted(withdrawn)) or UNSET)
-        return self._send_change(api.apply(body).with_query(**source)).value
+        return self._send_change(api.apply(body, force=self._force).with_query(**source)).value
 
     def _load_names(self) -> tuple[set[str], set[str]]:
         """Read the state file: the definition names of the last completed apply, and of interrupted applies since."""

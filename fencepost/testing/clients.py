@@ -127,7 +127,7 @@ class _InMemory(BaseClient[Pool]):
         """A client of the other kind for the same cluster."""
         return AsyncClient(share=self) if isinstance(self, Client) else Client(share=cast("AsyncClient", self))
 
-    def _load_steps(self, files: Sequence[str | os.PathLike[str]]) -> Steps[Applied]:
+    def _load_steps(self, files: Sequence[str | os.PathLike[str]], *, force: bool) -> Steps[Applied]:
         """Return the steps that apply schedule files or, without any, the declared schedules; or raise ValueError."""
         try:
             declared = [] if files else declared_entries()
@@ -136,7 +136,7 @@ class _InMemory(BaseClient[Pool]):
             body = load_schedule_files([*map(Path, files)], declared)
         except InputError as error:
             raise ValueError("\n".join(error.lines)) from None
-        call = api.apply(body).with_query(source="file" if files else "code")
+        call = api.apply(body, force=force).with_query(source="file" if files else "code")
         return self._operations.with_task_notes(call, self._operations.retrier.change(call, None))
 
     def _send(self, request: Request) -> Response:
@@ -206,9 +206,9 @@ class Client(_InMemory[ConnectionPool], blocking.Client):
         with self._task_loop.running_in_background() if LIFESPANS.has_async else nullcontext():
             return outside_event_loop(call.call_blocking)
 
-    def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
+    def load_schedules(self, *files: str | os.PathLike[str], force: bool = False) -> Applied:
         """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""
-        return self._run(self._load_steps(files))
+        return self._run(self._load_steps(files, force=force))
 
     @cached_property
     def _task_loop(self) -> TaskLoop:
@@ -241,9 +241,9 @@ class AsyncClient(_InMemory[SessionPool], asynchronous.AsyncClient):
                 await LIFESPANS.leave()
         await super().close()
 
-    async def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
+    async def load_schedules(self, *files: str | os.PathLike[str], force: bool = False) -> Applied:
         """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""
-        return await self._run(self._load_steps(files))
+        return await self._run(self._load_steps(files, force=force))
 
     async def _run(self, steps: Steps[T]) -> T:
         async def send(request: Request) -> Response:

@@ -227,6 +227,7 @@ class AsyncClient(BaseClient[SessionPool]):
         retry_on: RetryOn | None = None,
         cron: str | None = None,
         every: Duration | None = None,
+        force: bool = False,
         key: str | None = None,
         **settings: Unpack[PutScheduleOptions],
     ) -> ApplyResult:
@@ -242,14 +243,17 @@ class AsyncClient(BaseClient[SessionPool]):
             retry_on=retry_on,
             cron=cron,
             every=every,
+            force=force,
             key=key,
             **settings,
         )
         return await self._run(steps)
 
-    async def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> ApplyResult:
+    async def apply(
+        self, definitions: Mapping[str, object], *, force: bool = False, key: str | None = None
+    ) -> ApplyResult:
         """Create or update a dictionary of `schedules`, `endpoints`, `notify`, `pools` and `calendars` atomically."""
-        return await self._run(self._operations.apply(definitions, key=key))
+        return await self._run(self._operations.apply(definitions, force=force, key=key))
 
     async def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None

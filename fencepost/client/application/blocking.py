@@ -274,6 +274,7 @@ class Client(BaseClient[ConnectionPool]):
         retry_on: RetryOn | None = None,
         cron: str | None = None,
         every: Duration | None = None,
+        force: bool = False,
         key: str | None = None,
         **settings: Unpack[PutScheduleOptions],
     ) -> ApplyResult:
@@ -281,6 +282,7 @@ class Client(BaseClient[ConnectionPool]):
 
         Args:
             task: as in `submit`, like `args`, `run_timeout` and `retry_on`. Use a name if `params` supply an argument.
+            force: as in `apply`.
             settings: other keys of a schedule file, such as `timezone`, `jitter="5m"` or `webhook={"endpoint": "crm"}`.
                 The server validates them.
 
@@ -295,14 +297,20 @@ class Client(BaseClient[ConnectionPool]):
             retry_on=retry_on,
             cron=cron,
             every=every,
+            force=force,
             key=key,
             **settings,
         )
         return self._run(steps)
 
-    def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> ApplyResult:
-        """Create or update a dictionary of `schedules`, `endpoints`, `notify`, `pools` and `calendars` atomically."""
-        return self._run(self._operations.apply(definitions, key=key))
+    def apply(self, definitions: Mapping[str, object], *, force: bool = False, key: str | None = None) -> ApplyResult:
+        """Create or update a dictionary of `schedules`, `endpoints`, `notify`, `pools` and `calendars` atomically.
+
+        Args:
+            force: apply although it would repeat work that is not idempotent, or lose required work without a record.
+                Otherwise that raises `Refused`, whose message has the fix.
+        """
+        return self._run(self._operations.apply(definitions, force=force, key=key))
 
     def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None

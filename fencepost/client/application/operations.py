@@ -283,6 +283,7 @@ class Operations:
         retry_on: RetryOn | None = None,
         cron: str | None = None,
         every: Duration | None = None,
+        force: bool = False,
         key: str | None = None,
         **settings: object,
     ) -> Steps[Applied]:
@@ -297,13 +298,15 @@ class Operations:
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():
             raise TypeError(f"{min(repeated)} is already set by another argument; remove it")
-        return self.apply({"schedules": [fields | without_none(settings)]}, key=key)
+        return self.apply({"schedules": [fields | without_none(settings)]}, force=force, key=key)
 
-    def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[Applied]:
+    def apply(
+        self, definitions: Mapping[str, object], *, force: bool = False, key: str | None = None
+    ) -> Steps[Applied]:
         if isinstance(schedules := definitions.get("schedules"), list | tuple):
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
         converted = with_durations(definitions)
-        call = api.apply(msgspec.Raw(to_json(converted)))
+        call = api.apply(msgspec.Raw(to_json(converted)), force=force)
         return self.with_task_notes(call, self._change_checking_bytes(call.with_query(source="client"), key))
 
     @staticmethod

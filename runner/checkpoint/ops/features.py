@@ -212,6 +212,8 @@ class Feature(Enum):
     """Retention does not pass a time for which a dependant's upstream is unfinished or has yet to be planned."""
     SETTLED_REPEATS = 12
     """A skip that a retiming causes needs nobody if another occurrence accounts for its period."""
+    EXPIRING_REVIEWS = 12
+    """An apply is refused if an occurrence has fallen due since its review, and it would now repeat that work."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
     REQUIRED_BY_DEFAULT = 12

@@ -105,6 +105,7 @@ class Review(Struct, frozen=True):
         revision: of the state that it read.
         is_strict: refuse the apply if it has any caution, or if another apply has outdated the findings.
         more_frequent: the schedules that become due several times in a period that a manual run has done under `once`.
+        until_ms: from then on the owner would refuse the apply, so a commit gets `stale_plan`.
     """
 
     revision: int
@@ -114,6 +115,7 @@ class Review(Struct, frozen=True):
     omitted: tuple[Omitted, ...] | UnsetType = UNSET
     more_frequent: tuple[str, ...] | UnsetType = UNSET
     withdrawals: tuple[Withdrawal, ...] | UnsetType = UNSET
+    until_ms: int | UnsetType = UNSET
 
 
 class Replanned(Struct, frozen=True):

@@ -18,6 +18,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ServedPeriod, "dates"): Feature.SETTLED_REPEATS,
     (ServedPeriod, "holders"): Feature.SETTLED_REPEATS,
     (Review, "withdrawals"): Feature.SETTLED_REPEATS,
+    (Review, "until_ms"): Feature.EXPIRING_REVIEWS,
     (ScheduleSpec, "required_by_default"): Feature.REQUIRED_BY_DEFAULT,
     (Apply, "required_defaults"): Feature.REQUIRED_BY_DEFAULT,
 }

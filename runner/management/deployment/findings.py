@@ -9,20 +9,25 @@ from typing import Final, NamedTuple, Self
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.models.jobs import BASE64_NOT_DECODED
+from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE
 from fencepost.runner.checkpoint.ops import schedule_ops
 
+UNSAFE_EDIT: Final = "unsafe_edit"
 _MAX_REPEATED: Final = 5
 """More schedules with the same problem share one finding."""
 
 
 class Level(Enum):
-    """In rising order of weight."""
+    """The outcomes of a finding."""
 
     NOTE = auto()
+    """The edit is harmless, or Fencepost prevents its harm and nobody need act."""
     WARNING = auto()
+    """It leaves something outstanding, or its harm is only suspected."""
     CAUTION = auto()
     """A warning that `strict` refuses."""
     REFUSAL = auto()
+    """It is invalid, would repeat work that is not idempotent, or would lose required work without a record."""
 
 
 class Code(StrEnum):
@@ -46,8 +51,12 @@ class Code(StrEnum):
     SKIPPED_DATE = auto()
     SKIPPED_PERIOD = auto()
 
+    # Repeats and gaps, weighed by their work
+    HARMLESS_GAP = auto()
+    HARMLESS_REPEAT = auto()
+    UNSKIPPED_REPEAT = auto()
+
     # Copies and replacements
-    COPY_IN_SET = auto()
     ENABLED_COPY = auto()
     EXISTING_COPY = auto()
     HARMLESS_COPY = auto()
@@ -119,8 +128,8 @@ class Rule(NamedTuple):
     """What follows from a finding.
 
     Attributes:
-        is_forcible: `force` makes it a plain warning. It is reported after any other reason to refuse the apply, so
-            that nobody is advised to force one that would still be refused.
+        is_forcible: `force` makes it a warning. It is reported after any other reason to refuse the apply, so that
+            nobody is advised to force one that would still be refused.
         status: the HTTP status of a refusal.
         error_code: the `code` of a refusal.
     """
@@ -134,7 +143,7 @@ class Rule(NamedTuple):
 _NOTE: Final = Rule(Level.NOTE)
 _WARNING: Final = Rule(Level.WARNING)
 _CAUTION: Final = Rule(Level.CAUTION)
-_CONFLICT: Final = Rule(Level.REFUSAL)
+_REFUSAL: Final = Rule(Level.REFUSAL, is_forcible=True, error_code=UNSAFE_EDIT)
 _INVALID: Final = Rule(Level.REFUSAL, status=422)
 
 RULES: Final[Mapping[Code, Rule]] = {
@@ -142,9 +151,9 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.FROZEN_UPSTREAM: _CAUTION,
     Code.INFERRED_RENAME: _CAUTION,
     Code.LOST_RESTRAINT: _CAUTION,
-    Code.MORE_RUNS: _CAUTION,
+    Code.MORE_RUNS: _REFUSAL,
     Code.MOVED_WORK: _CAUTION,
-    Code.OMITTED_COPY: Rule(Level.CAUTION, is_forcible=True),
+    Code.OMITTED_COPY: Rule(Level.REFUSAL, is_forcible=True, error_code=POSSIBLE_DUPLICATE),
     Code.OMITTED_PERIOD: _CAUTION,
     Code.OTHER_NAMESPACE: _CAUTION,
     Code.OVERWRITTEN: _CAUTION,
@@ -155,13 +164,16 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.SHIFTED_PERIOD: _CAUTION,
     Code.SKIPPED_DATE: _CAUTION,
     Code.SKIPPED_PERIOD: _CAUTION,
+    # `checks/stakes.py` gives these to the repeats and gaps above, unless they remain cautions.
+    Code.HARMLESS_GAP: _NOTE,
+    Code.HARMLESS_REPEAT: _NOTE,
+    Code.UNSKIPPED_REPEAT: _REFUSAL,
     # Copies and replacements
-    Code.COPY_IN_SET: Rule(Level.REFUSAL, is_forcible=True),
     Code.ENABLED_COPY: _WARNING,
     Code.EXISTING_COPY: _NOTE,
     Code.HARMLESS_COPY: _NOTE,
     Code.POSSIBLE_REPLACEMENT: _NOTE,  # one tenant leaving as another arrives looks the same
-    Code.RETIMED_COPY: _NOTE,
+    Code.RETIMED_COPY: _WARNING,
     Code.REUSED_NAME: _WARNING,
     Code.UNCHECKED_COPIES: _WARNING,
     # Sources and pruning
@@ -176,9 +188,9 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.MISSED_WHILE_REPLACED: _WARNING,
     Code.REVIVAL_GAP: _WARNING,
     # Dependants
-    Code.FROZEN_REQUIRED_WORK: _CONFLICT,
+    Code.FROZEN_REQUIRED_WORK: _REFUSAL,
     Code.HELD_BACK: _WARNING,  # that safeguard repeats nothing
-    Code.UNRECORDED_REQUIRED_WORK: _CONFLICT,
+    Code.UNRECORDED_REQUIRED_WORK: _REFUSAL,
     Code.UNRECORDED_SKIPS: _WARNING,
     # Times
     Code.ENDED: _WARNING,

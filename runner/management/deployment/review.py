@@ -41,6 +41,7 @@ from fencepost.runner.management.deployment.checks import (
     settled_repeats,
     shifted_times,
     sources,
+    stakes,
     targets,
     times,
     upstreams,
@@ -55,6 +56,7 @@ from fencepost.runner.management.deployment.checks.retiming import (
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.deployment.large_pruning import PruningSearch, begin_search
+from fencepost.runner.management.deployment.proved_renames import with_proved_renames
 from fencepost.runner.management.deployment.report import Report
 from fencepost.runner.management.deployment.required_defaults import with_required_defaults, without_opt_outs
 from fencepost.runner.owner.long_work import is_long_check
@@ -165,6 +167,7 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
             yield None
     if not request.is_retry:
         yield from _check_once_edits(report)
+        yield from _weigh_by_work(report)
     report.findings.sort(key=_is_gap_after_upstream)
     return report
 
@@ -236,6 +239,7 @@ def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult
     if request.is_retry:
         rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
         return Context(request, op, Deployment(rows), state)
+    op = with_proved_renames(commit, op)
     plan = match_rows(commit, op)
     if isinstance(plan, OpResult):
         return plan
@@ -319,6 +323,19 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
             report.omitted += review.omitted
         report.add(own)
         yield None
+
+
+def _weigh_by_work(report: Report) -> ReviewSteps[None]:
+    """Give each repeat and gap its outcome. This comes last, because the other checks look for their original codes."""
+
+    def weigh(indexes: Sequence[int], state: State) -> None:
+        context = dataclasses.replace(report.context, state=state)
+        for index in indexes:
+            report.findings[index] = stakes.weigh(context, report.findings[index], report.served)
+
+    weighed = [index for index, each in enumerate(report.findings) if each.code in stakes.WEIGHED]
+    for start in range(0, len(weighed), SLICE):
+        yield Query(partial(weigh, weighed[start : start + SLICE]))
 
 
 def _read_in_slices(

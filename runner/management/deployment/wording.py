@@ -11,7 +11,6 @@ from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.deployment_text import (
     DO_BY_HAND,
     advise_action,
-    advise_on_frozen_upstream,
     advise_rename,
     describe_caution,
     keep_command,
@@ -57,13 +56,11 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " created or revived, even if its upstream is backfilled or rerun;"
         " if the job's effects show that such work is missing, backfill the dependant with --force"
     ),
-    Code.FROZEN_REQUIRED_WORK: (
-        "{upstream} has due occurrences that wait for the end of the freeze, and required work"
-        f" would stop following them. To keep that work, {advise_on_frozen_upstream('{upstream}')}."
-    ),
     Code.UNRECORDED_REQUIRED_WORK: (
-        "{schedule} would stop waiting for runs of {upstream}, and required work would lose them: " + _SKIP_LIMIT + "."
-        " Change fewer dependants at a time, or apply after {upstream} has finished."
+        "{schedule}: it stops waiting for runs of {upstream}, and required work loses them, because "
+        + _SKIP_LIMIT
+        + ";"
+        " to keep that work, change fewer dependants at a time, or apply after {upstream} has finished"
     ),
     Code.UNRECORDED_SKIPS: (
         "{schedule}: " + _SKIP_LIMIT + ", so some that it leaves out have no record, such as {example};"

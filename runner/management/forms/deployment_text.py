@@ -3,7 +3,7 @@
 The state machine stores these in its results, so they are worded here, below the `deployment` package.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -49,38 +49,23 @@ def advise_rename(old: str) -> str:
     return f"if it is a rename, {_add_renamed_from(old)} before you apply"
 
 
-def advise_on_frozen_upstream(upstream: str) -> str:
-    """Return how to keep a dependant's work. Unfreezing first would start the stale definitions of a restored backup."""
-    return (
-        "first apply any other changes with the old `after`, then run `fencepost unfreeze`,"
-        f" and change `after` once {upstream} has finished"
-    )
+def explain_refused_findings(texts: Sequence[str], *, is_strict: bool, needs_force: bool = False) -> Advice:
+    """Return the advice for an apply that its findings refuse. Each text has a problem and its fix."""
+    sentences = list(texts[:MAX_NAMED])
+    ways = ["without --strict"] if is_strict else []
+    if needs_force:
+        ways.append("with --force")
+    way = " and ".join(ways)
+    if unlisted := len(texts) - len(sentences):
+        sentences.append(f"A dry run {way} lists {unlisted} more")
+    if is_strict:
+        sentences.insert(0, "--strict allows no guess, and no repeated or dropped work")
+    sentences.append(f"If this is intended, apply once {way}{' (force=True in Python)' if needs_force else ''}")
+    return Advice(". ".join(sentences))
 
 
-def explain_strict_refusal(
-    cautions: Sequence[Caution],
-    listed: Container[str] = (),
-    restored_ms: int | None = None,
-    questions: Sequence[str] = (),
-) -> Advice:
-    """Return the advice for a refusal by `--strict`. `listed` names the definitions whose trigger is `at`, if known."""
-    texts = [_describe_refused(each, restored_ms, is_listed=each.schedule in listed) for each in cautions[:MAX_NAMED]]
-    if unlisted := len(cautions) - len(texts):
-        texts.append(f"A dry run without --strict lists {unlisted} more")
-    texts += questions[:MAX_NAMED]
-    texts.append("If this is intended, apply once without --strict")
-    return Advice(". ".join(["--strict allows no guess, and no repeated or dropped work", *texts]))
-
-
-def explain_copies(cautions: Sequence[Caution]) -> Advice:
-    """Return the advice for new schedules that copy others of their own set."""
-    texts = [_describe_refused(each, is_listed=False) for each in cautions[:MAX_NAMED]]
-    if unlisted := len(cautions) - len(texts):
-        texts.append(f"A dry run with --force lists {unlisted} more")
-    return Advice(". ".join(["this set would run work twice that is not idempotent", *texts]))
-
-
-def _describe_refused(caution: Caution, restored_ms: int | None = None, *, is_listed: bool) -> str:
+def describe_refused(caution: Caution, restored_ms: int | None = None, *, is_listed: bool = False) -> str:
+    """Return a caution with the fix that prevents its harm. `is_listed` means that the trigger is `at`."""
     problem, fix, _ = _word_caution(caution, None, restored_ms)  # only the unused part has a command to offer
     if is_listed and caution.kind == "repeated_period":
         # `start` would be refused if no later time is listed.
@@ -121,7 +106,7 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
             effect = "both run once that is enabled again" if state else "both run"
             wording = _Wording(
                 f"has the same work and times as {old}, which this apply neither declares nor removes, so {effect}",
-                f"if it is a rename, {_add_renamed_from(old)}; to run both, declare both, or add --force",
+                f"if it is a rename, {_add_renamed_from(old)}; to run both, declare both",
                 stop_old,
             )
         case "other_namespace":
@@ -135,7 +120,10 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
             )
         case "more_runs":
             problem = f"is not idempotent, and this change makes it run more often, after each run of {old}"
-            before = "if one run does a whole period's work, keep the old times, or give it an upstream that keeps them"
+            before = (
+                "if one run does a whole period's work, keep the old times, or give it an upstream that keeps them;"
+                " if a repeat is harmless, declare it idempotent"
+            )
             after = f"if one run does a whole period's work, run `fencepost disable {new}`, and restore the old times"
             wording = _Wording(problem, before, after)
         case "concurrent_retiming":
@@ -247,7 +235,7 @@ def _list_names(names: Sequence[str]) -> str:
 def _word_repeated_time(caution: Caution) -> _Wording:
     old = caution.other or ""
     problem = f"runs {caution.old_time} at once, but {old}, which this apply removes, may already have done that work"
-    before = "remove the past times from `at`, or add --force to run them again"
+    before = "remove the past times from `at`"
     if caution.schedule.partition("/")[0] == old.partition("/")[0]:
         before = f"if it is a rename, {_add_renamed_from(old)}; otherwise {before}"
     return _Wording(problem, before, "check the job's effects for a repeat")
@@ -260,7 +248,11 @@ def _word_redefined(caution: Caution, offer: Offer | None) -> _Wording:
         problem = (
             f"it leaves out the occurrences of {caution.other} from {caution.old_time} on, which the freeze holds back"
         )
-        before = f"to keep that work, {advise_on_frozen_upstream(caution.other or '')}"
+        # Unfreezing first would start the stale definitions of a restored backup.
+        before = (
+            "to keep that work, first apply any other changes with the old `after`, then run `fencepost unfreeze`,"
+            f" and change `after` once {caution.other} has finished"
+        )
         return _Wording(problem, before, after)
     is_single = caution.last_missed in {None, caution.old_time}
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
@@ -360,7 +352,8 @@ def _backfill(caution: Caution, *, include_skipped: bool = False, force: bool = 
 def explain_deployment_refusal(reason: str, detail: Mapping[str, Any]) -> Advice | None:
     """Return the advice for a refusal by the deployment rules; None for any other."""
     if reason == "strict":
-        return explain_strict_refusal(msgspec.convert(detail["cautions"], list[Caution]))
+        cautions = msgspec.convert(detail["cautions"], list[Caution])
+        return explain_refused_findings([describe_refused(each) for each in cautions], is_strict=True)
     if "conflicts_with" in detail:
         return _explain_name_conflict(reason, detail["schedule"], detail["conflicts_with"], detail)
     if "same_target_as" in detail:

@@ -100,7 +100,7 @@ def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out():
     shape = {key: key == "is_required" for key in SHAPE_ODDS}
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "day", shape)
     plan = careless_plan([define, (1, "edit", {"day": 5, "version": 2, "rename": ["payment", "pruned"]})])
-    assert counts_of(plan)["omitted periods: named in a warning"] == 1
+    assert counts_of(plan)["omitted periods: outstanding"] == 1
 
 
 @pytest.mark.parametrize(("is_test", "outstanding"), [(False, 0), (True, 1)])

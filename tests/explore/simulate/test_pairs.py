@@ -10,6 +10,7 @@ import fencepost
 from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply import pause
+from fencepost.runner.management.deployment.checks import stakes
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.pairs import (
     every_pair,
@@ -247,6 +248,7 @@ def test_oracle_detects_defect_of_version_7(case):
 @pytest.mark.parametrize("case", PAIRS_WARNED_OF, ids="; ".join)
 def test_oracle_detects_a_pair_without_its_warning(case, monkeypatch):
     monkeypatch.setattr(Outcome, "warnings", [])
+    monkeypatch.setattr(stakes, "weigh", lambda _context, finding, _served: finding)  # no note or refusal either
     assert PAIRS_WARNED_OF[case] in "\n".join(run(pair_plan(*case)).violations)
 
 

@@ -15,6 +15,7 @@ from tests.support.occurrences import at
 
 SHOP = "--set shop"
 PRUNE = f"{SHOP} --prune --yes"
+FORCE = f"{SHOP} --force"
 COPY = "demo/new: has the same work and times as demo/old"
 
 
@@ -40,7 +41,7 @@ def test_a_rename_within_a_set_is_refused_until_it_is_stated(site, source, old, 
     site.deploy(**{source: [payment("old", idempotent=old)]}, options=SHOP)
     renamed = payment("new", idempotent=new)
     message = site.refused(SHOP, **{source: [renamed]})
-    assert "declare both, or add --force" in message
+    assert "declare both. If this is intended, apply once with --force" in message
     assert payments_at(site, 1) == 1
     assert COPY not in site.deploy(**{source: [renamed | advised_keys(message)]}, options=f"{SHOP} --strict")
     assert (site.names(), payments_at(site, 2)) == ({"new"}, 1)
@@ -58,11 +59,10 @@ def test_a_wanted_pair_runs_and_is_only_noted_afterwards(site, names, option):
 
 
 @pytest.mark.parametrize(("first", "second"), [("", ""), (SHOP, ""), ("", SHOP), ("--set other", SHOP)])
-def test_outside_one_set_a_copy_gets_a_warning_that_strict_refuses(site, first, second):
+def test_outside_one_set_a_copy_is_refused_too(site, first, second):
     site.deploy(file=[payment("old")], options=first)
-    assert COPY in site.refused(f"{second} --strict", file=[payment("new")])
-    site.deploy(file=[payment("new")], options=f"{second} --strict --force --dry-run", status=10)
-    output = site.deploy(file=[payment("new")], options=second)
+    assert COPY in site.refused(second, file=[payment("new")])
+    output = site.deploy(file=[payment("new")], options=f"{second} --strict --force")
     assert f"warnings: {COPY}" in output
     site.follow(output, "delete")
     assert payments_at(site, 1) == 1
@@ -95,10 +95,11 @@ def test_a_paused_schedule_is_a_copy_with_any_trigger(site, settings):
 
 
 @pytest.mark.parametrize("pause", ["", "--hold"])
-def test_a_copy_that_is_paused_without_an_end_gets_only_a_warning(site, pause):
+def test_a_copy_of_a_paused_schedule_needs_force(site, pause):
     site.deploy(file=[payment("old")], options=SHOP)
     site.cli(f"disable demo/old {pause}")
-    assert f"warnings: {COPY}" in site.deploy(file=[payment("new")], options=SHOP)
+    assert "both run once that is enabled again" in site.refused(SHOP, file=[payment("new")])
+    assert f"warnings: {COPY}" in site.deploy(file=[payment("new")], options=FORCE)
     assert payments_at(site, 1) == 1
 
 
@@ -121,7 +122,8 @@ def test_a_dependant_is_paused_with_an_upstream_that_the_copy_does_not_share(sit
     site.cli("disable demo/blue")
     assert COPY in site.refused(SHOP, file=[payment("new", after="blue")])
     green = [hourly("green", "load"), payment("new", after="green")]
-    assert f"warnings: {COPY}" in site.deploy(file=green, options=SHOP)
+    assert "both run once that is enabled again" in site.refused(SHOP, file=green)
+    assert f"warnings: {COPY}" in site.deploy(file=green, options=FORCE)
     assert payments_at(site, 1) == 1
 
 
@@ -129,7 +131,7 @@ def test_a_dependant_is_paused_with_an_upstream_that_the_copy_does_not_share(sit
 def test_enabling_one_of_two_copies_warns_while_the_other_is_enabled(site, enabled):
     site.deploy(file=[hourly("blue", "load", idempotent=True), payment("old", after="blue")], options=SHOP)
     site.cli(f"disable demo/{enabled}")
-    site.deploy(file=[hourly("green", "load", idempotent=True), payment("new", after="green")], options=SHOP)
+    site.deploy(file=[hourly("green", "load", idempotent=True), payment("new", after="green")], options=FORCE)
     output = site.cli(f"enable demo/{enabled}")
     assert "demo/old: does the same work at the same times as demo/new" in output
     assert "demo/blue: does" not in output, "that work is idempotent"
@@ -166,15 +168,15 @@ def test_work_that_differs_or_cannot_run_alongside_is_no_copy(site, old, new):
 
 @pytest.mark.parametrize("times", [{"cron": "0 1 * * *"}, {"timezone": "Asia/Tokyo"}])
 @pytest.mark.parametrize(("first", "second"), [(SHOP, SHOP), ("", ""), ("", SHOP)])
-def test_a_payment_with_a_new_name_and_new_times_is_noted(site, times, first, second):
+def test_a_payment_with_a_new_name_and_new_times_gets_a_warning(site, times, first, second):
     site.deploy(file=[payment("old")], options=first)
     output = site.deploy(file=[payment("new", **times)], options=f"{second} --strict")
-    assert "note: demo/new: has the same work as demo/old" in output
+    assert "warnings: demo/new: has the same work as demo/old" in output
     site.follow(output, "delete")
     assert payments_at(site, 1) == 1
 
 
-@pytest.mark.parametrize(("settings", "option"), [({}, ""), ({}, "--force"), ({"cron": "0 1 * * *"}, "")])
+@pytest.mark.parametrize(("settings", "option"), [({}, "--force"), ({"cron": "0 1 * * *"}, "")])
 def test_a_dry_run_advises_the_rename_that_is_still_possible(site, settings, option):
     site.deploy(file=[payment("old")], options="")
     new = payment("new", **settings)
@@ -265,7 +267,7 @@ def test_dependants_of_one_upstream_or_of_its_copy_are_copies(site, upstream):
 def test_many_copies_of_one_definition_do_not_hide_that_of_another(site):
     crowd = [hourly(f"a{n}", "mail", idempotent=False) for n in range(25)]
     site.deploy(file=[*crowd, payment("old")], options="")
-    assert COPY in site.deploy(file=[hourly("b", "mail", idempotent=False), payment("new")], options="")
+    assert COPY in site.refused("", file=[hourly("b", "mail", idempotent=False), payment("new")])
 
 
 @pytest.mark.parametrize("idempotent", [True, False])
@@ -276,7 +278,7 @@ def test_a_put_costs_no_more_when_more_schedules_share_its_target(site, idempote
 
     def steps_of_a_put(n):
         with counting(site.db) as cost:
-            asyncio.run(site.apply(customer(n)))
+            asyncio.run(site.apply(customer(n), force="true"))
         return cost.steps
 
     costs = []
@@ -302,7 +304,7 @@ def test_other_refusals_and_an_inferred_rename_come_first(site):
 
 def test_a_retry_under_the_same_key_still_warns(site):
     site.deploy(file=[payment("old")], options="")
-    options = f"--key {uuid7(site.clock.wall_ms(), Random(1))}"
+    options = f"--force --key {uuid7(site.clock.wall_ms(), Random(1))}"
     for _ in range(2):
         assert f"warnings: {COPY}" in site.deploy(file=[payment("new")], options=options)
 
@@ -312,5 +314,5 @@ def test_dev_warns_of_a_copy_that_was_never_in_its_file(site, tmp_path):
     path, lines = tmp_path / "dev.toml", []
     path.write_text(toml_file([payment("new")]))
     client = incident.client(site.owner)
-    ScheduleFollower(path, tmp_path / "names", client, lines.append, site.clock.wall_ms).apply_if_changed()
-    assert COPY in "\n".join(lines)
+    ScheduleFollower(path, tmp_path / "names", client, lines.append, site.clock.wall_ms, force=True).apply_if_changed()
+    assert (COPY in "\n".join(lines), site.names()) == (True, {"old", "new"})

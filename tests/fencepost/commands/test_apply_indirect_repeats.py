@@ -28,10 +28,11 @@ def deploy_chain(site, times, *, idempotent=False):
     )
 
 
-def test_only_the_apply_that_makes_an_upstream_hourly_warns(site):
+def test_only_the_apply_that_makes_an_upstream_hourly_needs_force(site):
     deploy_chain(site, {"cron": "0 1 * * *"})
-    assert MORE in site.refused("--set data --strict", file=[hourly("load")])
-    options = f"--set data --key {uuid7(site.clock.wall_ms(), Random(1))}"
+    assert MORE in site.refused("--set data", file=[hourly("load")])
+    assert "apply once without --strict and with --force" in site.refused("--set data --strict", file=[hourly("load")])
+    options = f"--set data --force --key {uuid7(site.clock.wall_ms(), Random(1))}"
     outputs = [site.deploy(file=[hourly("load")], options=options) for _ in range(2)]
     assert all(MORE in each for each in outputs)
     assert "warning" not in site.deploy(file=[hourly("load")], options="--set data --strict")
@@ -41,7 +42,7 @@ def test_only_the_apply_that_makes_an_upstream_hourly_warns(site):
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "warns"),
+    ("old", "new", "is_refused"),
     [
         ({"cron": "0 9 * * 1-5"}, {"cron": "0 9 * * *"}, True),
         ({"cron": "0 9 1 * *"}, {"cron": "0 9 1,15 * *"}, True),
@@ -54,9 +55,9 @@ def test_only_the_apply_that_makes_an_upstream_hourly_warns(site):
         ({"at": [at(5), at(29)]}, {"at": [at(5), at(29), at(53), at(77)]}, False),
     ],
 )
-def test_only_a_higher_frequency_warns(site, old, new, warns):
+def test_only_a_higher_frequency_is_refused(site, old, new, is_refused):
     deploy_chain(site, old)
-    assert (MORE in site.deploy(file=[hourly("load", **new)], options="--set data")) == warns
+    assert (MORE in site.deploy(file=[hourly("load", **new)], options="--set data", status=is_refused)) == is_refused
 
 
 def test_an_idempotent_dependant_may_run_more_often(site):
@@ -64,9 +65,9 @@ def test_an_idempotent_dependant_may_run_more_often(site):
     assert MORE not in site.deploy(file=[hourly("load")], options="--set data")
 
 
-def test_a_new_upstream_in_the_middle_of_the_chain_warns(site):
+def test_a_new_upstream_in_the_middle_of_the_chain_is_refused(site):
     deploy_chain(site, {"cron": "0 1 * * *"})
-    assert MORE in site.deploy(file=[hourly("feed"), hourly("check", after="feed")], options="--set shop")
+    assert MORE in site.refused(file=[hourly("feed"), hourly("check", after="feed")], options="--set shop")
 
 
 def payout(name, **settings):

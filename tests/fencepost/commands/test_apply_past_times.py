@@ -43,10 +43,10 @@ def test_the_advised_rename_passes_and_repeats_nothing(site):
     assert (site.names(), commands_run(site)) == ({"bonus"}, ["pay"])
 
 
-@pytest.mark.parametrize(("options", "warns"), [(f"{STRICT} --force", False), ("--prune --yes", True)])
-def test_the_repeat_runs_with_force_or_without_strict(site, options, warns):
+def test_the_repeat_runs_only_with_force(site):
     pay_once(site)
-    assert (REPEAT in site.deploy(file=[NEW], options=options)) is warns
+    assert REPEAT in site.refused(file=[NEW])
+    site.deploy(file=[NEW], options=f"{STRICT} --force")
     assert commands_run(site) == ["pay", "pay"]
 
 
@@ -113,5 +113,5 @@ async def test_work_is_compared_by_what_it_runs(kind, target, same, other):
     site.succeed(site.due(1))
     for edit, expected in ((same, ["repeated_time"]), (other, [])):
         body = {"schedules": [once | {"name": "bonus", kind: target | edit}]}
-        preview = await site.post("/v1/apply", body, source="file", prune="true", dry_run="true")
+        preview = decoded(await site.send("/v1/apply", body, source="file", prune="true", dry_run="true"))
         assert [each["kind"] for each in preview.get("cautions", ())] == expected

@@ -12,6 +12,10 @@ def daily(hour, name="tick", **settings):
     return hourly(name, "pay", cron=f"0 {hour} * * *", idempotent=True, **settings)
 
 
+LISTED = hourly("tick", "pay", at=[at(31), at(55)], idempotent=False)
+"""A payment whose repeat nothing would skip."""
+
+
 @pytest.fixture
 def site(tmp_path):
     """A job that is due at 06:00, and has run on the first day."""
@@ -28,17 +32,16 @@ def run_until(site, first, last):
 
 
 @pytest.mark.parametrize("moved", [daily(7), daily(6, timezone="Atlantic/Cape_Verde"), daily(7, "renamed")])
-@pytest.mark.parametrize(("strict", "status"), [("", 0), ("--strict", 1)])
-def test_a_later_hour_names_the_start_that_prevents_a_second_run(site, moved, strict, status):
-    output = site.deploy(file=[moved], options=f"--prune --yes {strict}", status=status)
-    assert f"ran at {at(6)}, and will run again in the same period at {at(7)}" in output
+def test_a_later_hour_names_the_start_that_prevents_a_second_run(site, moved):
+    output = site.deploy(file=[moved], options="--prune --yes --strict")
+    assert f"note: demo/{moved['name']}: ran at {at(6)}, and will run again in the same period at {at(7)}" in output
     site.deploy(file=[moved | advised_keys(output)], options="--prune --yes --strict")
     assert run_until(site, 7, 31) == [6, 31]
 
 
 def test_the_advised_start_can_be_removed_once_the_second_run_has_passed(site):
     site.deploy(file=[daily(7, start=at(31))], options="--strict")
-    assert "will run again" in site.refused(file=[daily(7)], options="--strict")
+    assert "will run again" in site.deploy(file=[daily(7)], options="--dry-run", status=10)
     site.advance(8, work=True)
     site.deploy(file=[daily(7)], options="--strict")
     assert run_until(site, 9, 31) == [6, 31]
@@ -56,7 +59,7 @@ def test_a_second_run_is_noticed_whatever_became_of_the_first(site, history):
         site.restore(30.5)
     else:
         site.clock.now_ms += 24 * 3_600_000
-    assert "will run again" in site.refused(file=[daily(7)], options="--strict")
+    assert "will run again" in site.deploy(file=[daily(7)])
 
 
 def test_a_job_that_begins_to_follow_a_later_one_can_be_paused_for_the_day(site):
@@ -122,29 +125,28 @@ def test_a_new_interval_that_leaves_a_day_out_offers_a_manual_run(site):
     assert "Pending" in site.follow(warning, "trigger")
 
 
-@pytest.mark.parametrize(("due", "strict", "code"), [(7, "true", "strict"), (5, "false", None)])
-async def test_a_run_between_the_check_and_the_commit_is_not_repeated(site, monkeypatch, due, strict, code):
+@pytest.mark.parametrize(
+    ("moved", "strict", "code"),
+    [(LISTED, "true", "strict"), (LISTED, "false", "stale_plan"), (daily(5), "false", None)],
+)
+async def test_a_run_between_the_check_and_the_commit_is_not_repeated(site, monkeypatch, moved, strict, code):
     site.advance(29.999)
     submit = site.live.submit
     monkeypatch.setattr(site.live, "submit", lambda op: site.advance(30, work=True) or submit(op))
-    reply = await site.post("apply", {"schedules": [daily(due)]}, strict=strict)
+    reply = await site.post("apply", {"schedules": [moved]}, strict=strict)
     await site.backfill(0, 30)
     assert (reply.get("code"), run_until(site, 31, 32)) == (code, [6, 30])
     assert "warnings" not in reply
 
 
-@pytest.mark.parametrize(("due", "committed"), [(7, 30), (5, 29)])
-def test_a_warning_covers_the_time_between_the_check_and_the_commit(site, monkeypatch, due, committed):
-    site.advance(committed - 0.001)
+def test_a_warning_covers_the_time_between_the_check_and_the_commit(site, monkeypatch):
+    site.advance(28.999)
     submit = site.live.submit
     with monkeypatch.context() as patch:
-        patch.setattr(site.live, "submit", lambda op: site.advance(committed, work=True) or submit(op))
-        (warning,) = site.send(daily(due))["warnings"]
-    if due == 7:
-        site.send(daily(due) | advised_keys(warning))
-    else:
-        site.follow(warning, "backfill")
-    assert run_until(site, 31, 32) == [6, committed]
+        patch.setattr(site.live, "submit", lambda op: site.advance(29, work=True) or submit(op))
+        (warning,) = site.send(daily(5))["warnings"]
+    site.follow(warning, "backfill")
+    assert run_until(site, 31, 32) == [6, 29]
 
 
 @pytest.mark.parametrize(

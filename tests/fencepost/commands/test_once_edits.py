@@ -144,7 +144,8 @@ def test_a_new_schedule_is_compared_with_the_last_one_that_had_its_id(bank, is_p
     begin(bank, "01-02T12:00", payment(LATE, name="tick"))
     if is_pruned_first:
         bank.cli("delete demo/tick")
-    assert "no run is left for 2026-01-02" in bank.deploy(file=[payment(EARLY, name="new", command={"argv": ["v2"]})])
+    output = bank.deploy(file=[payment(EARLY, name="new", command={"argv": ["v2"]})])
+    assert ("no run is left for 2026-01-02" if is_pruned_first else "a period is left out") in output
     bank.advance(hour_of("2026-01-02T18:00Z"))
     bank.paste(bank.alert())
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2), [])

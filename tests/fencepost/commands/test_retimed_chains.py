@@ -143,9 +143,17 @@ def test_the_gap_of_a_new_upstream_does_not_repeat_a_run_of_the_dependants_forme
     assert office.done == {"pay": [1, 2], "report": [1, 2]}
 
 
-@pytest.mark.parametrize("once", [{"once": MONTHLY}, {}], ids=["once", "plain"])
-def test_replacing_a_payroll_while_it_waits_for_a_business_day_leaves_its_dependant_outstanding(office, once):
-    later = {"shift": {"to": "next"}, **once}
+def test_a_payroll_that_keeps_its_once_id_is_renamed_while_it_waits_for_a_business_day(office):
+    later = {"shift": {"to": "next"}, "once": MONTHLY}
+    office.deploy(payroll("payroll", 20) | later, payslips("payroll"))
+    office.live_until(2, 21)
+    office.deploy(payroll("wages", 19) | later, payslips("wages"))
+    office.live_until(3, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
+
+
+def test_replacing_a_payroll_while_it_waits_for_a_business_day_leaves_its_dependant_outstanding(office):
+    later = {"shift": {"to": "next"}}
     office.deploy(payroll("payroll", 20) | later, payslips("payroll"))
     office.live_until(2, 21)
     office.deploy(payroll("wages", 19) | later, payslips("wages"))
@@ -163,7 +171,7 @@ def test_a_gap_of_a_new_upstream_that_nobody_backfills_is_outstanding_for_the_ch
     office.live_until(2, 10)
     office.deploy(payroll("wages", 1, once=MONTHLY), payslips("wages"))
     office.live_until(2, 25)
-    assert office.outstanding() == [("payslips", "not_succeeded"), ("wages", "period_omitted")]
+    assert office.outstanding() == [("payslips", "not_succeeded"), ("wages", "retimed")]
     office.paste(office.cli("runs --outstanding"))
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])

@@ -33,6 +33,13 @@ def edit(bank, old, time, new):
     return bank.deploy(file=[new])
 
 
+def refusal(bank, old, time, new):
+    """Run `old` until a time, and return why a plain apply of `new` is refused."""
+    bank.deploy(file=[old])
+    bank.run_until(time)
+    return bank.refused(file=[new])
+
+
 def days(first, last):
     return [f"01-{day:02}" for day in range(first, last + 1)]
 
@@ -58,8 +65,8 @@ def test_two_months_in_one_week_are_both_paid(bank):
 @pytest.mark.parametrize("time", ["01-03T03:00", "01-03T12:00", "01-04T01:00"])
 def test_the_same_instant_with_an_earlier_date_is_a_repeat(bank, time):
     moved = payment("0 21 * * *", NEW_YORK)
-    warning = edit(bank, payment("0 2 * * *"), time, moved)
-    bank.deploy(file=[moved | advised_keys(warning)], options="--strict")
+    message = refusal(bank, payment("0 2 * * *"), time, moved)
+    bank.deploy(file=[moved | advised_keys(message)], options="--strict")
     assert (bank.run_until("01-06T03:00"), bank.outstanding()) == (days(1, 5), [])
 
 
@@ -144,8 +151,8 @@ def test_an_earlier_origin_loses_no_day(bank, origin):
 
 
 def test_a_later_origin_repeats_no_day(bank):
-    warning = edit(bank, daily_from("01-01T09:00"), "01-03T12:00", daily_from("01-01T22:00"))
-    bank.deploy(file=[daily_from("01-01T22:00") | advised_keys(warning)], options="--strict")
+    message = refusal(bank, daily_from("01-01T09:00"), "01-03T12:00", daily_from("01-01T22:00"))
+    bank.deploy(file=[daily_from("01-01T22:00") | advised_keys(message)], options="--strict")
     assert bank.run_until("01-05T23:00") == days(1, 5)
 
 

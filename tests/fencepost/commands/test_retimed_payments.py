@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import nullcontext
+from functools import partial
 from unittest.mock import AsyncMock
 
 import pytest
@@ -258,7 +259,8 @@ async def test_only_independent_applies_are_replicated_together(site, monkeypatc
     await site.apply(payment(6, "old"))
     await site.apply(payment(6, renamed_from="old"), hourly("report", after="tick"))
     submitted_at_commits = count_submissions(site, monkeypatch)
-    applies = [site.post("apply", {"schedules": [payment(7)]}), site.post("apply", {"schedules": [other]}, **query)]
+    post = partial(site.post, "apply", force="true")
+    applies = [post({"schedules": [payment(7)]}), post({"schedules": [other]}, **query)]
     await asyncio.gather(*applies[::order])
     assert submitted_at_commits == ([2, 2] if is_independent else [1, 2])
 
@@ -277,9 +279,9 @@ async def test_copies_take_turns_only_if_one_may_get_a_warning(site, monkeypatch
     if is_stored:
         await site.apply(*copies)
     submitted_at_commits = count_submissions(site, monkeypatch)
-    replies = await asyncio.gather(*(site.post("apply", {"schedules": [each]}) for each in copies))
+    replies = await asyncio.gather(*(site.post("apply", {"schedules": [each]}, force="true") for each in copies))
     assert submitted_at_commits == expected
-    assert ["cautions" in reply for reply in replies] == [False, expected == [1, 2]]
+    assert ["same work" in str(reply.get("warnings")) for reply in replies] == [False, expected == [1, 2]]
 
 
 async def test_an_apply_waits_only_for_its_own_namespaces(site):
@@ -399,7 +401,7 @@ def test_any_earlier_payment_of_the_period_counts(site):
 )
 def test_other_work_and_other_triggers_run(paid, moved, payments):
     paid.deploy(file=[payment(7)])
-    assert "will skip" not in paid.deploy(file=[moved])
+    assert "will skip" not in paid.deploy(file=[moved], options="--force")
     assert (paid_until(paid, 7), outstanding(paid)) == (payments, [])
 
 
@@ -590,8 +592,7 @@ def test_origins_that_postpone_a_payment_step_by_step_warn_of_the_gap(site):
 
 
 def test_a_new_origin_of_other_work_is_only_reported(paid):
-    assert "will run again" in paid.refused(file=[interval(8, idempotent=True)], options="--strict")
-    paid.deploy(file=[interval(8, idempotent=True)])
+    assert "will run again" in paid.deploy(file=[interval(8, idempotent=True)], options="--strict")
     assert paid_until(paid, 8) == [6, 8]
 
 
@@ -621,10 +622,10 @@ def test_the_date_of_a_pruned_payment_outlasts_a_start_that_is_removed_and_added
     site.deploy(file=[payment(0, timezone="Etc/GMT-12", retention="1m")])
     site.advance(12, 18, work=True)
     moved = payment(17, timezone="America/Phoenix", retention="1m")
-    assert at(72) in site.deploy(file=[moved])
+    assert at(72) in site.deploy(file=[moved], options="--force")
     site.deploy(file=[moved | {"start": at(72)}], options="--strict")
     prune_payments(site, 31)
-    site.deploy(file=[moved])
+    site.deploy(file=[moved], options="--force")
     site.prune(31)
     site.deploy(file=[moved | {"start": at(72)}], options="--strict")
     assert paid_until(site, 72) == [12, 72]

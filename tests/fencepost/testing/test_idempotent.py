@@ -88,7 +88,7 @@ def test_jobs_and_schedules_inherit_the_setting(client, declared, given, stored)
     asyncio.run(asynchronous.submit("work", namespace="shop", id="c", idempotent=given))
     asyncio.run(asynchronous.submit_many({"d": fencepost.call(work)}, namespace="shop", idempotent=given))
     client.put_schedule("shop/put", task="work", every=60, idempotent=given)
-    fencepost.schedule("shop/declared", "work", every=60, idempotent=given)
+    fencepost.schedule("shop/declared", "work", every=90, idempotent=given)
     client.load_schedules()
     forms = [*client.jobs(namespace="shop"), *client.schedules()]
     assert [each.idempotent if isinstance(each.idempotent, bool) else None for each in forms] == [stored] * 6

@@ -74,7 +74,7 @@ def test_a_retry_and_a_rerun_keep_the_time_after_an_edit_of_the_zone():
     billing.put(**LONDON, retry={"attempts": 2, "backoff": 60})
     billing.is_failing = True
     billing.client.advance(timedelta(minutes=30))
-    billing.put(cron="30 23 * * *")
+    billing.put(cron="30 23 * * *", force=True)
     billing.is_failing = False
     billing.client.advance(120)
     billing.rerun(billing.run_ids[0], current=True)

@@ -38,9 +38,11 @@ def test_the_log_counts_the_runs_that_still_start(client, caplog, method, is_asy
     assert len(paid) == queued
 
 
-def test_put_schedule_logs_a_copy_and_is_not_refused(client, caplog):
+def test_put_schedule_refuses_a_copy_and_logs_it_if_forced(client, caplog):
     fencepost.task("pay", idempotent=False)(lambda: None)
     client.put_schedule("shop/old", task="pay", cron="@daily")
-    applied = client.put_schedule("shop/new", task="pay", cron="@daily")
-    assert [(each.kind, each.other) for each in applied.cautions] == [("omitted_copy", "shop/old")]
+    with pytest.raises(fencepost.Conflict, match=r"renamed_from.*force=True") as refused:
+        client.put_schedule("shop/new", task="pay", cron="@daily")
+    assert (refused.value.code, len(client.schedules())) == ("possible_duplicate", 1)
+    client.put_schedule("shop/new", task="pay", cron="@daily", force=True)
     assert "shop/new: has the same work and times as shop/old" in caplog.text

@@ -25,14 +25,14 @@ async def test_pruning_a_schedule_warns_that_its_outstanding_work_cannot_run():
     assert warning.startswith("demo/payout: its outstanding work (3 in all) cannot run once it is deleted")
 
 
-async def test_an_edit_of_after_in_a_freeze_warns_of_the_occurrences_that_it_leaves_out():
-    site = await site_with(schedule("load"), schedule("other"), schedule(after="load", required=False))
-    moved = {"schedules": [schedule(after="other", required=False)]}
+async def test_an_edit_of_after_in_a_freeze_is_refused_for_the_occurrences_that_it_leaves_out():
+    site = await site_with(schedule("load"), schedule("other"), schedule(after="load", required=True))
+    moved = {"schedules": [schedule(after="other", required=True)]}
     await site.post("/v1/freeze", {})
     await site.post("/v1/apply", moved, strict="true", dry_run="true")
     site.clock.now_ms = site.at_ms(2)
-    assert FREEZE_ADVICE in decoded(await site.send("/v1/apply", moved, strict="true"))["detail"]
-    (warning,) = (await site.post("/v1/apply", moved))["warnings"]
+    assert FREEZE_ADVICE in decoded(await site.send("/v1/apply", moved))["detail"]
+    (warning,) = (await site.post("/v1/apply", moved, force="true"))["warnings"]
     assert warning.startswith(f"demo/payout: it leaves out the occurrences of demo/load from {site.at(1)} on")
 
 
@@ -45,7 +45,7 @@ async def test_no_waiting_occurrence_beyond_the_limit_of_an_apply_is_dropped_sil
     assert all(site.due(minute, "load") for minute in range(1, 51))
     reply = await site.send("/v1/apply", {"schedules": dependants("other")})
     if required:
-        assert (reply.status, decoded(reply)["detail"][:8]) == (409, "demo/d24")
+        assert (reply.status, decoded(reply)["detail"][:17]) == (409, "Refused: demo/d24")
         await site.apply(*dependants("other")[:24])
         await site.apply(*dependants("other"))
     else:

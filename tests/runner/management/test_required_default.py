@@ -83,11 +83,11 @@ async def test_dependants_follow_the_calendar_of_their_chain_and_not_its_declara
 async def test_a_new_frequency_changes_the_default_of_dependants_that_the_apply_omits():
     site = await site_with(plain("load", **DAILY), plain("check", after="load"), plain(after="check"))
     assert await required_names(site) == ["check", "load", "payout"]
-    await site.apply(plain("load", **HOURLY))
+    await site.post("/v1/apply", {"schedules": [plain("load", **HOURLY)]}, force="true")
     assert await required_names(site) == []
     await site.apply(plain("fetch", **DAILY, renamed_from="load"))
     assert await required_names(site) == ["check", "fetch", "payout"]
-    await site.apply(plain("tick", **HOURLY), plain("check", after="tick"))
+    await site.post("/v1/apply", {"schedules": [plain("tick", **HOURLY), plain("check", after="tick")]}, force="true")
     assert await required_names(site) == ["fetch"]
 
 
@@ -141,7 +141,7 @@ async def test_a_newer_dependant_follows_an_upstream_that_has_no_stored_default(
     site.live.version = VERSION
     await site.apply(plain(after="load"))
     assert await required_names(site) == ["payout"]
-    await site.apply(plain("load", **HOURLY))
+    await site.post("/v1/apply", {"schedules": [plain("load", **HOURLY)]}, force="true")
     assert await required_names(site) == []
 
 
@@ -207,8 +207,8 @@ async def test_a_day_that_a_freeze_skipped_is_outstanding():
     assert await site.summary() == [("payout", 1, 1, "frozen")]
 
 
-@pytest.mark.parametrize(("declared", "status"), [({}, 200), ({"required": True}, 409)], ids=["default", "declared"])
-async def test_the_default_does_not_refuse_a_new_upstream_during_a_freeze(declared, status):
+@pytest.mark.parametrize(("declared", "status"), [({}, 409), ({"required": True}, 409), ({"required": False}, 200)])
+async def test_a_new_upstream_during_a_freeze_is_refused_for_required_work(declared, status):
     site = await site_with(plain("load", **DAILY), plain("fetch", **DAILY), plain(after="load", **declared))
     await site.post("/v1/freeze", {})
     site.clock.now_ms += DAY_MS

@@ -271,7 +271,7 @@ async def test_a_retiming_warns_before_it_repeats_a_period_that_is_done(site, de
     site.advance(8)
     await resolve_range(site, 6, 6, decision)
     reply = await site.apply(daily | {"cron": "0 18 * * *"})
-    assert any("will run again in the same period" in each for each in reply.get("warnings", ())) == warns
+    assert any("will run again in the same period" in each for each in reply.get("definition_notes", ())) == warns
 
 
 async def test_why_and_show_name_who_decided_and_hide_the_reason_from_viewers(site):

@@ -9,9 +9,9 @@ from fencepost.django.cli_command import CliCommand
 _FLAGS: Final = {
     "dry-run": "show the changes without applying them; exit with 10 if there are any",
     "prune": "also delete the schedules that this set declared before and now omits, in the namespaces that it uses",
-    "strict": "change nothing if the apply would infer a rename, or might repeat or drop work",
+    "strict": "also refuse an apply that infers a rename, or only might repeat or drop work",
     "yes": "prune without asking for confirmation",
-    "force": "allow a copy of an omitted schedule, or a past `at` at which another schedule ran the same target",
+    "force": "apply although it would repeat work that is not idempotent, or lose required work without a record",
 }
 _VALUES: Final = {
     "set": "name of this deployment's definitions, which only an apply with the same name prunes",

@@ -57,7 +57,7 @@ def add_explicit_renames(op: Apply, stored: Inventory, plan: Deployment) -> OpRe
 def add_inferred_renames(op: Apply, stored: Inventory, plan: Deployment, now_ms: int) -> OpResult | None:
     """Rename each omitted schedule that exactly one new one replaces, in `plan`; refuse one that would never run."""
     for row, spec in _find_pairs(op, stored, plan, _identity_of_row, _identities_of_spec):
-        if _would_never_run(spec, row, now_ms):
+        if would_never_run(spec, row, now_ms):
             return target_refusal(NEVER_RUNS, spec, row.spec.full_name)
         _infer_rename(stored, plan, row, spec)
     if not stored.ignores_limits:
@@ -65,7 +65,7 @@ def add_inferred_renames(op: Apply, stored: Inventory, plan: Deployment, now_ms:
     # Equal targets come first, because only their limits may tell two renamed schedules apart.
     pairs = _find_pairs(op, stored, plan, lambda row: work_identity_of(row.spec), lambda spec: [work_identity_of(spec)])
     for row, spec in pairs:
-        if not _would_never_run(spec, row, now_ms):  # otherwise it is checked as a replacement
+        if not would_never_run(spec, row, now_ms):  # otherwise it is checked as a replacement
             _infer_rename(stored, plan, row, spec)
     return None
 
@@ -192,7 +192,7 @@ def _find_pairs(
         yield rows[0], spec
 
 
-def _would_never_run(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:
+def would_never_run(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:
     """Return whether a definition has no run left if it continues a row."""
     if spec.max_runs is not None and row.planned_runs >= spec.max_runs:
         return True

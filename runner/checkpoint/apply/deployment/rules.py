@@ -97,6 +97,8 @@ def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
     plan.cautions += [each.caution for each in findings if not each.is_silent]
     if op.review.is_strict and plan.cautions:
         return strict_refusal(plan.cautions)
+    if op.review.until_ms and op.review.until_ms <= now_ms:
+        return OpResult("refused", "stale_plan")
     plan.served = {each.schedule: each.periods for each in op.review.served or () if each.from_ms <= now_ms}
     plan.omitted = select_omitted(op.review.omitted or (), now_ms)
     unchecked = list(_retimed_since(op.review, op, plan))

@@ -7,7 +7,6 @@ whether a schedule can still run. The check therefore works at every cluster ver
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -28,7 +27,7 @@ from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_id
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.management.deployment.findings import RULES, Code, Finding, group_findings
+from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
 from fencepost.runner.target_fields import work_of
@@ -66,7 +65,7 @@ def check_copies(context: Context) -> Iterator[Finding]:
     # Two searches, so that existing pairs cannot use up the limit on rows and hide a new one.
     for copy in finder.find(context.created):
         unmatched.discard(copy.spec.full_name)
-        yield Finding.of_caution(_caution_of(copy), _code_of(copy, finder.set_name))
+        yield Finding.of_caution(_caution_of(copy), Code.OMITTED_COPY if copy.is_payment else Code.HARMLESS_COPY)
     if finder.has_stopped_early:
         unchecked = [spec for spec in context.op.schedules if spec.full_name in unmatched and finder.is_payment(spec)]
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
@@ -96,16 +95,8 @@ def _with_dependants(commit: Commit, row: Schedule) -> Iterator[Schedule]:
             yield from _with_dependants(commit, dependant)
 
 
-def _code_of(copy: _Copy, set_name: str | None) -> Code:
-    if not copy.is_payment:
-        return Code.HARMLESS_COPY
-    # Only a named set shows that one author declared both, and has stopped declaring one.
-    is_same_set = set_name is not None and copy.row.set_name == set_name
-    return Code.COPY_IN_SET if is_same_set and not copy.is_paused else Code.OMITTED_COPY
-
-
-def _harm_of(copy: _Copy, set_name: str | None) -> tuple[int, bool]:
-    return RULES[_code_of(copy, set_name)].level.value, not copy.is_paused
+def _harm_of(copy: _Copy) -> tuple[bool, bool]:
+    return copy.is_payment, not copy.is_paused
 
 
 def _caution_of(copy: _Copy) -> Caution:
@@ -153,7 +144,7 @@ class _CopyFinder:
                 _Copy(spec, row, self._is_paused(row, beside=chain), self.is_payment(spec) or self.is_payment(row.spec))
                 for row in rows
             ]
-            similar.sort(key=partial(_harm_of, set_name=self.set_name), reverse=True)
+            similar.sort(key=_harm_of, reverse=True)
             for copy in similar[:_MAX_COMPARED]:
                 if self._can_run(self._chain_of(copy.row.spec.full_name), beside=chain):
                     yield copy

@@ -2,9 +2,10 @@
 
 The edit records a skip for each upstream run that the dependant stops waiting for, up to a limit per apply. An occurrence
 without a run or beyond that limit gets none, and the new definition is not responsible for it either. That is refused for
-work that declares `required`, and reported for other work.
+required work, and reported for other work.
 """
 
+import dataclasses
 from collections.abc import Iterator
 
 from fencepost.models.definitions import Caution
@@ -13,7 +14,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream
 from fencepost.runner.checkpoint.apply.deployment.waiting_work import find_dependency_edits
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, read_handover, scheduled_ms
-from fencepost.runner.checkpoint.apply.outstanding import following, has_required_dependant
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
@@ -52,24 +53,17 @@ def _leads_to_required(commit: Commit, row: Schedule) -> bool:
     return row.spec.is_required or has_required_dependant(commit, row)
 
 
-def _leads_to_declared_work(commit: Commit, row: Schedule) -> bool:
-    """Like `_leads_to_required`, but without the default, which alone refuses no definition."""
-    return bool(row.spec.required) or any(_leads_to_declared_work(commit, each) for each in following(commit, row))
-
-
 def check_frozen_upstreams(context: Context) -> Iterator[Finding]:
     """Find each dependant that leaves an upstream whose due occurrences a freeze holds back."""
     commit = context.commit
     for row, spec, root in _find_abandoned_upstreams(commit, context.op, context.plan) if commit.head.frozen else ():
         due_ms = _first_unplanned_ms(root, commit.now_ms)
-        if due_ms is None:
+        if due_ms is None or row.spec.shadow or row.reached_max_runs:  # it would not have run them anyway
             continue
-        name = root.spec.qualified_name
-        if _leads_to_declared_work(commit, row):
-            yield Finding(Code.FROZEN_REQUIRED_WORK, spec.qualified_name, {"upstream": name})
-        elif not (row.spec.shadow or row.reached_max_runs):  # it would not have run them anyway
-            caution = Caution("frozen_upstream", spec.qualified_name, name, old_time=format_timestamp(due_ms))
-            yield Finding.to_record(schedule_ops.Finding(caution))
+        upstream = root.spec.qualified_name
+        caution = Caution("frozen_upstream", spec.qualified_name, upstream, old_time=format_timestamp(due_ms))
+        code = Code.FROZEN_REQUIRED_WORK if _leads_to_required(commit, row) else Code.FROZEN_UPSTREAM
+        yield dataclasses.replace(Finding.to_record(schedule_ops.Finding(caution)), code=code)
 
 
 def upstreams_to_plan(commit: Commit, op: Apply, plan: Deployment) -> list[FullName]:
@@ -106,7 +100,7 @@ def check_skip_limit(context: Context) -> Iterator[Finding]:
         if not left:
             continue
         # A pause or deletion excuses what it leaves out.
-        is_required = stored.enabled and _leads_to_declared_work(commit, stored)
+        is_required = stored.enabled and _leads_to_required(commit, stored)
         code = Code.UNRECORDED_REQUIRED_WORK if is_required else Code.UNRECORDED_SKIPS
         facts = {"upstream": upstream.spec.qualified_name, "example": format_timestamp(scheduled_ms(left[0]))}
         yield Finding(code, spec.qualified_name, facts)

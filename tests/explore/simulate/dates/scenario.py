@@ -79,9 +79,32 @@ class DateScenario(Deployment):
         days = {"day": "* * *", "week": f"* * {day}", "month": f"{day} * *"}[unit]
         return {"cron": f"0 {hour} {days}", "timezone": zone}
 
-    async def _apply(self, *dependants):
+    def _body(self, *dependants):
         start = {} if self._start is None else {"start": self._start}
-        return await self._require("apply", {"schedules": [self._root | self._trigger() | start, *dependants]})
+        return {"schedules": [self._root | self._trigger() | start, *dependants]}
+
+    async def _apply(self, *dependants):
+        return await self._require("apply", self._body(*dependants))
+
+    async def _apply_edit(self):
+        """Apply the edit. If it is refused, set the advised `start`, or force it if the operator ignores advice."""
+        accepted, reply = await self._post("apply", self._body())
+        if accepted:
+            return reply
+        assert reply["code"] == "unsafe_edit", reply
+        self.oracle.counts["refused edits"] += 1
+        if not self._shape["follows_advice"]:
+            return await self._require("apply", self._body(), force="true")
+        self._start = max(_START.findall(reply["detail"]))
+        self.oracle.counts["advised starts"] += 1
+        reply = await self._apply()
+        self._require_no_gap(reply)
+        return reply
+
+    def _require_no_gap(self, reply):
+        for caution in reply.get("cautions", ()):
+            if caution["kind"] == "skipped_period":
+                self.report(f"the advised start leaves a period out: {caution}")
 
     async def do_define(self, unit, times, shape):
         self.oracle.unit, self._times, self._shape = unit, times, shape
@@ -104,7 +127,7 @@ class DateScenario(Deployment):
         self._start = None
         if "start_in_days" in edit:
             self._start = timestamp(self.cluster.now_s() + edit["start_in_days"] * DAY_S)
-        reply = await self._apply()
+        reply = await self._apply_edit()
         for caution in reply.get("cautions", ()):
             self.oracle.counts[f"{caution['kind']} cautions"] += 1
             self._note_unrepaired(caution)
@@ -129,9 +152,7 @@ class DateScenario(Deployment):
         if starts := _START.findall(text):
             self._start = max(starts)
             self.oracle.counts["advised starts"] += 1
-            for caution in (await self._apply()).get("cautions", ()):
-                if caution["kind"] == "skipped_period":
-                    self.report(f"the advised start leaves a period out: {caution}")
+            self._require_no_gap(await self._apply())
         for command in _COMMAND.findall(text):
             await self._paste(command)
 

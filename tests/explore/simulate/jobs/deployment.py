@@ -86,14 +86,14 @@ class Deployment:
     def _add_worker(self, name, slots, pools=None):
         self.hosts[name] = WorkerHost(self, name, slots, pools)
 
-    async def _post(self, command, body, key=None):
+    async def _post(self, command, body, key=None, **query):
         """Return whether a request was accepted, and the reply."""
-        status, reply = await self.cluster.post(f"/v1/{command}", body, key)
+        status, reply = await self.cluster.post(f"/v1/{command}", body, key, **query)
         self.note(f"  {command}: {status} {reply}")
         return status < 300, reply
 
-    async def _require(self, command, body):
-        accepted, reply = await self._post(command, body)
+    async def _require(self, command, body, **query):
+        accepted, reply = await self._post(command, body, **query)
         assert accepted, reply
         return reply
 

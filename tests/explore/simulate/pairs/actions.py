@@ -218,8 +218,7 @@ class Operator:
         elif not self._oracle.forbids_repeat(project.idempotent):  # such work gets only a note, which the dry run shows
             preview = await self._apply(self._with_set("apply --dry-run"), project.declarations(release), ALERTS)
             release = _with_advised_rename(release, "\n".join(preview.output))
-        # Without a set, or during a pause, only `--strict` refuses a copy.
-        outcome = await self._deploy(release, "apply" if project.set_name and not intent.pause else "apply --strict")
+        outcome = await self._deploy(release, "apply")
         if (advised := _with_advised_rename(release, str(outcome.error))) != release:
             await self._deploy(advised, "apply")
 

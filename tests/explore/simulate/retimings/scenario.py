@@ -45,7 +45,9 @@ class RetimingScenario(Deployment):
         self._working.cancel()
 
     async def _apply(self, *dependants):
-        reply = await self._require("apply", {"schedules": [self._root | self._trigger(), *dependants]})
+        # Only the skips may prevent a repeat here. Date plans check the refusals.
+        body = {"schedules": [self._root | self._trigger(), *dependants]}
+        reply = await self._require("apply", body, force="true")
         self.oracle.edited(self._times[1])
         for caution in reply.get("cautions", ()):
             if caution["kind"] == "skipped_period":

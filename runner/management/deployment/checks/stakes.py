@@ -1,0 +1,105 @@
+"""Weighs a repeat or a gap by the work that it concerns: that of the schedule, and of its dependants."""
+
+import dataclasses
+from collections.abc import Sequence
+from datetime import date
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.definitions import Caution
+from fencepost.runner.calendar.due_twice import day_of
+from fencepost.runner.calendar.periods import Span, times_within
+from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.checkpoint.ops.schedule_ops import Served
+from fencepost.runner.checkpoint.states.once import Holding
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
+from fencepost.runner.checkpoint.tables import period_records
+from fencepost.runner.local_dates import period_dates
+from fencepost.runner.management.deployment.checks.once_chains import calendar_after_apply
+from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.schedule_spec import ScheduleSpec
+
+_REPEATS: Final = frozenset({Code.REPEATED_PERIOD, Code.REPEATED_TIME})
+_GAPS: Final = frozenset(
+    {Code.FROZEN_UPSTREAM, Code.OMITTED_PERIOD, Code.SHIFTED_PERIOD, Code.SKIPPED_DATE, Code.SKIPPED_PERIOD}
+)
+WEIGHED: Final = _REPEATS | _GAPS
+
+
+def weigh(context: Context, finding: Finding, served: Sequence[Served]) -> Finding:
+    """Return a finding as a note if its work tolerates it, or as a refusal if it repeats work that does not."""
+    chain = _read_chain(context, finding.schedule)
+    if finding.code in _GAPS:
+        return _as_note(finding, Code.HARMLESS_GAP) if all(map(_tolerates_gap, chain)) else finding
+    if all(map(_tolerates_repeat, chain)):
+        return _as_note(finding, Code.HARMLESS_REPEAT)
+    # At cluster version 11, undeclared work is in neither group, and keeps its caution.
+    payments = [each for each in chain if is_not_idempotent(each, context.commit.version) and not each.shadow]
+    if payments and _runs_again(context, finding, chain[0], payments, served):
+        return dataclasses.replace(finding, code=Code.UNSKIPPED_REPEAT)
+    return finding
+
+
+def _read_chain(context: Context, qualified_name: str) -> list[ScheduleSpec]:
+    namespace, _, name = qualified_name.partition("/")
+    spec, plan = context.declared[namespace, name], context.plan
+    row = plan.replaced.get(spec.full_name) or plan.rows.get(spec.full_name)
+    if row is None:
+        return [spec]
+    return [each for each, _ in chain_after_apply(context.commit, spec, row, plan, context.declared)]
+
+
+def _tolerates_repeat(spec: ScheduleSpec) -> bool:
+    return not (spec.idempotent is False or spec.is_undeclared)
+
+
+def _tolerates_gap(spec: ScheduleSpec) -> bool:
+    """Only the next run of idempotent work can be trusted to make up for one that is left out."""
+    return _tolerates_repeat(spec) and not spec.is_required
+
+
+def _as_note(finding: Finding, code: Code) -> Finding:
+    """The state machine still stores what was found, such as the period that a backfill may run without force."""
+    recorded = finding.recorded and replace(finding.recorded, is_silent=True)
+    return dataclasses.replace(finding, code=code, recorded=recorded)
+
+
+def _runs_again(
+    context: Context, finding: Finding, spec: ScheduleSpec, payments: Sequence[ScheduleSpec], served: Sequence[Served]
+) -> bool:
+    """Return whether a repeat has an occurrence that neither a served period nor `once` will skip."""
+    if finding.code is Code.REPEATED_TIME:
+        return True
+    caution, calendar = finding.caution, calendar_after_apply(context, spec)
+    if caution is None or calendar is None or caution.skipped or caution.dates:
+        return False
+    from_ms = finding.recorded.from_ms if finding.recorded else 0
+    own = [each for each in served if each.schedule == finding.schedule and each.from_ms <= from_ms]
+    periods = own[-1].periods if own else ()
+    span = _span_of(caution)
+    times_ms = times_within(calendar.timing, span)
+    for at_ms in (span.start_ms,) if times_ms is None else times_ms:
+        if any(period.covers(at_ms) for period in periods):
+            continue
+        day = day_of(calendar.timing, at_ms)
+        if not (_is_held(context, spec, day) or all(_is_held(context, each, day) for each in payments)):
+            return True
+    return False
+
+
+def _span_of(repeat: Caution) -> Span:
+    """Return the times that repeat a local period. There are none if the next run has a period of its own."""
+    first_ms, start_ms = (parse_utc_ms(each or "") for each in (repeat.new_time, repeat.start))
+    assert first_ms is not None, "a check has formatted it"
+    assert start_ms is not None, "a check has formatted it"
+    return Span(first_ms, start_ms)
+
+
+def _is_held(context: Context, spec: ScheduleSpec, day: date) -> bool:
+    if not spec.once:
+        return False
+    records = period_records.within(context.db, spec.namespace, spec.once.id, period_dates(spec.once.per, day))
+    return bool(Holding(records).holders)

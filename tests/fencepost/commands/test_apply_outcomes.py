@@ -1,0 +1,145 @@
+"""The outcome of a finding depends on its work, and each refusal's fix is accepted. Launches are the oracle."""
+
+import pytest
+
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
+from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.occurrences import at
+
+PLAIN = "--set shop --prune --yes"
+STRICT = f"{PLAIN} --strict"
+ONCE = {"once": {"id": "payday", "per": "day"}}
+HARMLESS = {"idempotent": True, "required": False}
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def daily(hour, name="tick", **settings):
+    return hourly(name, "pay", **{"cron": f"0 {hour} * * *"} | settings)
+
+
+def listed(*hours, **settings):
+    return hourly("tick", "pay", at=[at(each) for each in hours], **settings)
+
+
+def begin(site, *file, until):
+    site.deploy(file=file, options=PLAIN)
+    site.advance(*range(1, until + 1), work=True)
+
+
+def payments(site, first, last):
+    site.advance(*range(first, last + 1), work=True)
+    return site.commands.count("pay")
+
+
+@pytest.mark.parametrize(("old", "new"), [(18, 7), (7, 18)], ids=["gap", "repeat"])
+def test_moving_harmless_work_gets_a_note_even_under_strict(site, old, new):
+    begin(site, daily(old, **HARMLESS), until=12)
+    output = site.deploy(file=[daily(new, **HARMLESS)], options=STRICT)
+    assert ("note: demo/tick: " in output, "warnings" in output) == (True, False)
+
+
+@pytest.mark.parametrize("dependant", [{"required": False}, {"idempotent": True, "required": True}])
+def test_a_dependant_that_needs_the_run_makes_the_gap_a_warning(site, dependant):
+    report = hourly("report", after="tick", **dependant)
+    begin(site, daily(18, **HARMLESS), report, until=12)
+    assert "a period is left out" in site.refused(STRICT, file=[daily(7, **HARMLESS), report])
+    assert "warnings: demo/tick: a period is left out" in site.deploy(
+        file=[daily(7, **HARMLESS), report], options=PLAIN
+    )
+
+
+@pytest.mark.parametrize(
+    ("fixed", "options", "paid"),
+    [(listed(6, 31), "", 2), (listed(6, 7, 31), "", 3), (listed(7, 31), "--force", 3)],
+    ids=["leave it out", "add it", "force"],
+)
+def test_a_repeat_that_nothing_skips_is_refused_until_it_is_fixed(site, fixed, options, paid):
+    begin(site, listed(6, 30), until=6)
+    assert f"keep {at(6)} and any other past times" in site.refused(PLAIN, file=[listed(7, 31)])
+    for _ in range(2):
+        site.deploy(file=[fixed], options=f"{PLAIN} {options}")
+    assert payments(site, 7, 32) == paid
+
+
+def test_an_idempotent_upstream_is_refused_for_the_payment_that_follows_it(site):
+    load = {"idempotent": True, "command": {"argv": ["load"]}}
+    payout = hourly("payout", "pay", after="tick")
+    begin(site, daily(2, **load), payout, until=12)
+    moved = daily(21, timezone="America/New_York", **load)
+    message = site.refused(PLAIN, file=[moved, payout])
+    site.deploy(file=[moved | advised_keys(message), payout], options=PLAIN)
+    assert payments(site, 13, 50) == 2
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_repeat_that_once_skips_is_not_refused(site, has_failed):
+    site.deploy(file=[listed(6, 30, **ONCE)], options=PLAIN)
+    site.advance(6)
+    site.finish(site.start(), succeeded=not has_failed)
+    site.deploy(file=[listed(7, 31, **ONCE)], options=PLAIN)
+    assert payments(site, 7, 32) == 2
+
+
+@pytest.mark.parametrize(("declared", "status"), [({}, 0), ({"idempotent": False}, 1)])
+def test_a_held_cluster_refuses_only_for_declared_work_and_strict_still_covers_the_rest(site, declared, status):
+    site.live.version = LOWEST_RUNNING_VERSION
+    begin(site, listed(6, 30, **declared), until=6)
+    assert "will run again" in site.refused(STRICT, file=[listed(7, 31, **declared)])
+    assert "will run again" in site.deploy(file=[listed(7, 31, **declared)], options=PLAIN, status=status)
+
+
+@pytest.mark.parametrize("fix", [{"idempotent": True}, {"after": "nightly"}])
+def test_each_fix_for_more_runs_is_accepted(site, fix):
+    payout = hourly("payout", "pay", after="load")
+    begin(site, hourly("load", cron="0 6 * * *"), payout, until=3)
+    assert "run more often" in site.refused(PLAIN, file=[hourly("load"), payout])
+    site.deploy(file=[hourly("load"), hourly("nightly", cron="0 6 * * *"), payout | fix], options=PLAIN)
+    assert payments(site, 4, 7) == (4 if "idempotent" in fix else 1)
+
+
+def test_the_same_task_with_other_arguments_is_another_tenants(site):
+    for tenant in ("eu", "us"):
+        schedule = {
+            "namespace": "demo",
+            "name": tenant,
+            "cron": "@daily",
+            "call": {"task": "pay", "args": {"t": tenant}},
+        }
+        assert "same work" not in str(site.send(schedule, source="client"))
+    assert site.names() == {"eu", "us"}
+
+
+@pytest.mark.parametrize("version", [LOWEST_RUNNING_VERSION, None])
+@pytest.mark.parametrize("edit", [{}, {"cron": "0 18 * * *"}, {"command": {"argv": ["pay", "--v2"]}}])
+def test_an_unchanged_once_id_proves_a_rename_and_its_rollback(site, edit, version):
+    site.live.version = version or site.live.version
+    begin(site, daily(6, "payday", **ONCE), until=12)
+    schedule_id = site.row("payday").schedule_id
+    output = site.deploy(file=[daily(6, "weekly", **ONCE | edit)], options=STRICT)
+    assert ("renamed from demo/payday" in output, "warnings" in output) == (True, False)
+    assert (site.row("weekly").schedule_id, payments(site, 13, 20)) == (schedule_id, 1)
+    site.deploy(file=[daily(6, "payday", **ONCE)], options=STRICT)
+    assert (site.row("payday").schedule_id, site.names(), payments(site, 21, 47)) == (schedule_id, {"payday"}, 2)
+
+
+def test_a_rename_that_the_once_id_proves_keeps_the_pause(site):
+    begin(site, daily(6, "payday", **ONCE), until=1)
+    site.cli("disable demo/payday")
+    site.deploy(file=[daily(7, "weekly", **ONCE)], options=PLAIN)
+    assert (site.names(), payments(site, 2, 32)) == ({"weekly"}, 0)
+
+
+@pytest.mark.parametrize("options", ["--set shop", "--set other --prune --yes"])
+def test_a_once_id_proves_nothing_unless_the_old_name_is_pruned(site, options):
+    begin(site, daily(6, "payday", **ONCE), until=1)
+    site.refused(options, file=[daily(7, "weekly", **ONCE)])
+
+
+def test_a_once_id_does_not_continue_a_schedule_that_has_no_run_left(site):
+    begin(site, daily(6, "payday", max_runs=1, **ONCE), until=12)
+    site.deploy(file=[daily(6, "weekly", max_runs=1, command={"argv": ["pay", "2"]}, **ONCE)], options=PLAIN)
+    assert payments(site, 13, 31) == 2
