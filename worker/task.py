@@ -12,7 +12,6 @@ from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
 
-from fencepost.worker.shifted_time import shifted_local_time
 from fencepost.worker.task_policy import (
     Duration,
     RetryLater,
@@ -99,7 +98,7 @@ class Run:
     task: str = ""
     job_id: str | None = None
     utc_offset: timedelta | None = timedelta(0)
-    _shifted_instant: datetime | None = field(default=None, repr=False)
+    _shifted_time: datetime | None = field(default=None, repr=False)
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
@@ -126,7 +125,7 @@ class Run:
         Raises:
             RuntimeError: as for `local_time`.
         """
-        return shifted_local_time(self.local_time, self._shifted_instant or self.instant)
+        return self._shifted_time or self.local_time
 
     @property
     def cancelled(self) -> bool:

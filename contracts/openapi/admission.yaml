@@ -813,6 +813,11 @@ components:
         shifted_to:
           description: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
           type: string
+        shifted_offset_s:
+          description: of the schedule's time zone at `shifted_to`, if the cluster knows it.
+          type: integer
+          exclusiveMinimum: -86400
+          exclusiveMaximum: 86400
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
-from fencepost.runner.owner.local_times import fixed_offset_s
+from fencepost.runner.owner.local_times import fixed_offset_s, shifted_offset_s
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.shifted_runs import shifted_to
 from fencepost.runner.workers.contact import AttemptKey
@@ -248,7 +248,7 @@ def build_claim(
         is_last = run.attempts_allowed == 1
     elif isinstance(target, TaskTarget):
         is_last = not has_attempts_left(history_of(run, memory.attempts(db, run.run_id)), further_failures=1)
-    offset_s = fixed_offset_s(run)
+    offset_s, moved_offset_s = fixed_offset_s(run), shifted_offset_s(db, memory, run)
     return Claim(
         binding=binding_of(head, run, attempt),
         schedule=run.schedule,
@@ -261,6 +261,7 @@ def build_claim(
         idempotent=_idempotent_for_claim(db, memory, run),
         utc_offset_s=UNSET if offset_s is None else offset_s,
         shifted_to=shifted_to(run),
+        shifted_offset_s=UNSET if moved_offset_s is None else moved_offset_s,
     )
 
 

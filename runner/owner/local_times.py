@@ -60,6 +60,15 @@ def run_offset_s(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int | 
     return _offset_s(db, schedule, run.scheduled_for_ms, run.created_ms, is_manual=False)
 
 
+def shifted_offset_s(db: sqlite3.Connection, memory: CheckpointCache, run: Run) -> int | None:
+    """Return the UTC offset at a run's moved time, in the zone of its local time; None if unmoved or unknown."""
+    if run.scheduled_for_ms is None or run.moved_ms is None or run.moved_ms == run.scheduled_for_ms:
+        return None
+    (schedule,) = memory.schedules(db, (run.schedule_id,))
+    search = _Search(db, run.scheduled_for_ms, run.created_ms, is_manual=False, moved_ms=run.moved_ms)
+    return search.in_schedule(schedule).seconds
+
+
 def occurrence_offset_s(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int | None:
     """Return the UTC offset of an occurrence that has no run, if it got one now; None if its zone is unknown."""
     return _offset_s(db, schedule, at_ms, MAX_TIMESTAMP_MS, is_manual=False)
@@ -89,9 +98,16 @@ def with_offset(db: sqlite3.Connection, memory: CheckpointCache, candidate: Clai
 
 
 class _Search:
-    """Follows one run's time through former definitions and upstream schedules."""
+    """Follows one run's time through former definitions and upstream schedules.
 
-    def __init__(self, db: sqlite3.Connection, at_ms: int, created_ms: int, *, is_manual: bool) -> None:
+    Args:
+        moved_ms: read the offset of the zone that it finds at this time instead.
+    """
+
+    def __init__(
+        self, db: sqlite3.Connection, at_ms: int, created_ms: int, *, is_manual: bool, moved_ms: int | None = None
+    ) -> None:
+        self._moved_ms = moved_ms
         self._db = db
         self._created_ms = created_ms
         self._is_manual = is_manual
@@ -127,7 +143,7 @@ class _Search:
             return self._in_upstream(period.upstream_id)
         if period.timezone is None:
             return _Offset()
-        seconds = zone_offset_s(period.timezone, period.offsets, self._at_ms)
+        seconds = zone_offset_s(period.timezone, period.offsets, self._moved_ms or self._at_ms)
         if seconds is None:
             return _Offset()
         pin = decode_pin(period.timezone, period.offsets)
@@ -136,7 +152,7 @@ class _Search:
 
     def _in_upstream(self, schedule_id: str) -> _Offset:
         record = queries.run_or_skip_at(self._db, schedule_id, self._at_ms)
-        if isinstance(record, Run) and record.utc_offset_s is not None:
+        if isinstance(record, Run) and record.utc_offset_s is not None and self._moved_ms is None:
             return _Offset(record.utc_offset_s, is_occurrence=True)
         upstream = queries.schedule(self._db, schedule_id)
         return _Offset() if upstream is None else self.in_schedule(upstream)

@@ -37,10 +37,10 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.shifted_time import shifted_local_time
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import BACKGROUND, Claim, CommandTarget, SecretName, StreamName
-from fencepost.worker.shifted_time import shifted_local_time
 
 INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
@@ -480,8 +480,7 @@ def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
         zone = timezone(timedelta(seconds=claim.utc_offset_s))
         local_time = datetime.fromisoformat(claim.scheduled_for).astimezone(zone)
         variables["FENCEPOST_SCHEDULED_FOR_LOCAL"] = local_time.isoformat()
-        shifted = datetime.fromisoformat(claim.shifted_to or claim.scheduled_for)
-        variables["FENCEPOST_SHIFTED_TO"] = shifted_local_time(local_time, shifted).isoformat()
+        variables["FENCEPOST_SHIFTED_TO"] = (shifted_local_time(claim) or local_time).isoformat()
     return variables
 
 

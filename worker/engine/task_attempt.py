@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from fencepost.worker.engine import task_log
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
+from fencepost.worker.engine.shifted_time import shifted_local_time
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
@@ -44,7 +45,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         task=target.task,
         job_id=job_id_of(claim.schedule),
         utc_offset=None if claim.utc_offset_s is UNSET else timedelta(seconds=claim.utc_offset_s),
-        _shifted_instant=None if claim.shifted_to is UNSET else datetime.fromisoformat(claim.shifted_to),
+        _shifted_time=shifted_local_time(claim),
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,

@@ -128,7 +128,7 @@ def _build_run(request: Request) -> Run:
         task=request["task"],
         job_id=job_id_of(os.environ["FENCEPOST_SCHEDULE"]),
         utc_offset=None if offset_s is None else timedelta(seconds=offset_s),
-        _shifted_instant=None if shifted_to is None else datetime.fromisoformat(shifted_to),
+        _shifted_time=None if shifted_to is None else datetime.fromisoformat(shifted_to),
         _retry_on=request.get("retry_on"),
         _is_last_attempt=request.get("is_last_attempt"),
         _idempotent=request.get("idempotent"),

@@ -57,6 +57,7 @@ class Claim(Struct, frozen=True):
         idempotent: the run's effective setting, if it has one. It affects only messages.
         utc_offset_s: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
         shifted_to: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
+        shifted_offset_s: of the schedule's time zone at `shifted_to`, if the cluster knows it.
     """
 
     binding: Binding
@@ -70,3 +71,4 @@ class Claim(Struct, frozen=True):
     idempotent: bool | UnsetType = UNSET
     utc_offset_s: Annotated[int, Meta(gt=-86_400, lt=86_400)] | UnsetType = UNSET
     shifted_to: str | UnsetType = UNSET
+    shifted_offset_s: Annotated[int, Meta(gt=-86_400, lt=86_400)] | UnsetType = UNSET

@@ -66,4 +66,4 @@ def test_the_client_imports_no_server_code():
         for name in ("client", "failover", "models", "errors", "public", "worker.protocol", "worker.task")
     )
     others = {name for name in loaded if name.startswith("fencepost.") and not name.startswith(allowed)}
-    assert others == {"fencepost.manual", "fencepost.worker", "fencepost.worker.shifted_time"}
+    assert others == {"fencepost.manual", "fencepost.worker"}

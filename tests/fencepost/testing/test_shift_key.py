@@ -64,3 +64,26 @@ def test_anything_else_is_refused_with_its_reason(client, changes, message):
     with pytest.raises(fencepost.Refused) as raised:
         put(client, **changes)
     assert message in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("day", "exclude", "to", "expected"),
+    [
+        (14, "sat,sun", "next", "2027-03-15T02:30:00-04:00"),
+        (14, "sat,sun", "previous", "2027-03-12T02:30:00-05:00"),
+        (13, "sat", "next", "2027-03-14T03:00:00-04:00"),
+    ],
+)
+def test_a_job_and_its_dependant_get_the_real_offset_when_either_time_is_in_a_dst_gap(day, exclude, to, expected):
+    received = []
+
+    def record(run: fencepost.Run, step: str) -> None:
+        received.append((step, run.shifted_to.isoformat()))
+
+    fencepost.task("record")(record)
+    with fencepost.testing.Client(now=datetime(2027, 3, 1, tzinfo=UTC)) as client:
+        times = {"cron": f"30 2 {day} * *", "timezone": "America/New_York", "exclude": [exclude], "shift": {"to": to}}
+        client.put_schedule("shop/pay", task="record", args={"step": "pay"}, **times)
+        client.put_schedule("shop/report", task="record", args={"step": "report"}, after="pay")
+        client.advance("20d")
+    assert received == [("pay", expected), ("report", expected)]

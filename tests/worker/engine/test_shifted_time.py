@@ -29,7 +29,8 @@ def utc(time):
 def moved(made, scheduled, shifted):
     shifted_to = UNSET if shifted == scheduled else utc(shifted)
     offset_s = int(scheduled.utcoffset().total_seconds())
-    return replace(made, scheduled_for=utc(scheduled), utc_offset_s=offset_s, shifted_to=shifted_to)
+    made = replace(made, scheduled_for=utc(scheduled), utc_offset_s=offset_s, shifted_to=shifted_to)
+    return replace(made, shifted_offset_s=int(shifted.utcoffset().total_seconds()))
 
 
 @pytest.mark.parametrize(
@@ -40,6 +41,8 @@ def moved(made, scheduled, shifted):
         ("Europe/London", "2027-03-28T00:30", "2027-03-30T00:30"),  # the scheduled offset would give the 29th
         ("America/New_York", "2027-03-14T23:30", "2027-03-12T23:30"),  # and here the 13th
         ("Australia/Lord_Howe", "2027-04-03T23:45", "2027-04-05T23:45"),
+        ("America/New_York", "2027-03-14T03:00", "2027-03-15T02:30"),  # 02:30 on the 14th is in a gap
+        ("America/New_York", "2027-03-13T02:30", "2027-03-14T03:00"),
     ],
 )
 def test_tasks_commands_and_pods_get_the_local_time(monkeypatch, zone, scheduled, shifted):
@@ -59,6 +62,11 @@ def test_tasks_commands_and_pods_get_the_local_time(monkeypatch, zone, scheduled
     pod = moved(pod_claim(PodTarget(image="debian:13")), scheduled, shifted)
     (container,) = build_manifest(pod, 7, worker="w", namespace="jobs", account="default")["spec"]["containers"]
     assert {"name": "FENCEPOST_SHIFTED_TO", "value": shifted.isoformat()} in container["env"]
+
+
+def test_a_claim_of_the_previous_release_gets_its_offset_from_the_time_of_day():
+    made = replace(TASK, scheduled_for="2027-03-28T00:30:00Z", utc_offset_s=0, shifted_to="2027-03-29T23:30:00Z")
+    assert attempt_environment(made, 7)["FENCEPOST_SHIFTED_TO"] == "2027-03-30T00:30:00+01:00"
 
 
 def test_a_run_without_a_local_time_has_no_shifted_time():
