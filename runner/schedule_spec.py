@@ -319,6 +319,7 @@ MissedReason: TypeAlias = Literal[
     "shadow",
     "no_business_day",
     "shift_removed",
+    "partly_paused",
     "retimed",
     "pruned",
 ]
@@ -333,6 +334,14 @@ class Missed(Struct, frozen=True):
     reason: MissedReason
 
 
+class PauseStart(Struct, frozen=True):
+    """The keys that decide the moved times, as they were when a pause began."""
+
+    shift: Shift | None
+    exclude: tuple[str, ...]
+    calendars: tuple[NamedDates, ...]
+
+
 class Moves(Struct, frozen=True, omit_defaults=True):
     """What a schedule with `shift` remembers of its earlier definitions. See runner/planning/DESIGN.md.
 
@@ -342,12 +351,13 @@ class Moves(Struct, frozen=True, omit_defaults=True):
         unmoved_until_ms: occurrences up to here had fallen due when `shift` was added, and behave as without it.
         calendar_from_ms: up to here, only the `carried` occurrences remain to be planned.
         carried: the occurrences that an edit found waiting, or made `overdue`. The calendar may no longer have them.
-        overdue: those that the last edit left in the past. Neither a resumption nor `overlap` leaves them out.
-        paused_until_ms: occurrences up to here had fallen due before the last edit, so a resumption leaves them out.
+        overdue: those that the last edit left in the past. `overlap` does not leave them out.
+        paused_until_ms: only release 0.11.0 sets it. It keeps the schedule `is_shifted` until its pause ends.
         lost_until_ms: occurrences up to here may have run in history that a restore lost.
         rewound_ms: the time to which the clock was rewound, if later nominal times had been pruned by then.
         planned_ms: when it was last planned. A watermark that stays behind a waiting occurrence does not show that.
         waited: the occurrences that were waiting at the latest restore, and fell due only after it.
+        pause_start: set by the first edit during the current pause.
     """
 
     edited_ms: int = 0
@@ -360,6 +370,7 @@ class Moves(Struct, frozen=True, omit_defaults=True):
     rewound_ms: int = 0
     planned_ms: int = 0
     waited: tuple[int, ...] = ()
+    pause_start: PauseStart | UnsetType = UNSET
 
     @property
     def until_ms(self) -> int:

@@ -10788,7 +10788,7 @@ components:
             if none.
           $ref: '#/components/schemas/SkippedMeanwhile'
         notes:
-          description: the required work that the pause stops, in sentences.
+          description: the required work that the pause stops, or has left outstanding, in sentences.
           type: array
           items:
             type: string

@@ -47,6 +47,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "queue_full": "the queue was full",
         "restored": "may have run before the cluster was restored",
         "shadow": "shadow mode",
+        "partly_paused": "a pause covered only one of its scheduled and its shifted time",
         "shift_removed": "shift or the schedule was removed while it waited",
         "superseded": "replaced by a later run",
         "unresolved": "stop requested but not confirmed",

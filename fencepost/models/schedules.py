@@ -335,7 +335,7 @@ class ScheduleSwitched(Decided):
         pending_runs: how many of `open_runs` wait for their first or next attempt.
         held: none of its runs starts until it is enabled.
         skipped: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted if none.
-        notes: the required work that the pause stops, in sentences.
+        notes: the required work that the pause stops, or has left outstanding, in sentences.
         warnings: work that may run twice now that the schedule is enabled, in sentences.
     """
 

@@ -13,6 +13,8 @@ NO_BUSINESS_DAY: Final = "no_business_day"
 """The reason of a skip, if the occurrence would have to move further than `MAX_MOVE_DAYS`."""
 SHIFT_REMOVED: Final = "shift_removed"
 """The reason of a skip, if the occurrence was waiting for its moved time when an edit left it on an excluded date."""
+PARTLY_PAUSED: Final = "partly_paused"
+"""The reason of a skip, if the occurrence fell due in a pause that did not cover all of its times."""
 
 
 class Shift(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -250,8 +250,9 @@ class ScheduleFollower:
         to_disable, to_enable = plan_toggles(names, before, pending, enabled_by_name)
         for namespace, _, name in (each.partition("/") for each in to_disable):
             self._send_change(DISABLE_SCHEDULE.call(DisableBody(namespace, name)))
+        warnings = list((done and done.warnings) or ())
         for namespace, _, name in (each.partition("/") for each in to_enable):
-            self._send_change(ENABLE_SCHEDULE.call(EnableBody(namespace, name)))
+            warnings += self._send_change(ENABLE_SCHEDULE.call(EnableBody(namespace, name))).value.notes or ()
         self._save_names(names)
         changed = [row.describe() for row in (done.schedules if done else ()) if row.outcome != "unchanged"]
         summary = [
@@ -260,7 +261,7 @@ class ScheduleFollower:
             *(f"{name} disabled: no longer declared" for name in to_disable),
         ]
         self._write(f"{self._label}: {', '.join(map(cell, summary)) or 'no changes'}")
-        for warning in (done and done.warnings) or ():
+        for warning in warnings:
             self._write(cell(warning))
         return (done and done.definition_notes) or []
 

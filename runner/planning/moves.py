@@ -62,14 +62,13 @@ def undecided(row: Schedule) -> Iterator[Placed]:
 
 def upcoming(row: Schedule, now_ms: int) -> Iterator[Placed]:
     """Yield the occurrences that fall due after `now_ms`, whether their nominal times are past or not."""
-    moves = row.move_state
-    after_ms = max(row.watermark_ms, moves.paused_until_ms, now_ms - MAX_MOVE_MS if row.is_shifted else now_ms)
+    after_ms = max(row.watermark_ms, now_ms - MAX_MOVE_MS if row.is_shifted else now_ms)
     return dropwhile(lambda each: each.due_ms <= now_ms, placements(row, after_ms))
 
 
 def due_until_ms(row: Schedule, now_ms: int) -> int:
     """Return the nominal time up to which every occurrence has fallen due by `now_ms`, although it may be paused."""
-    reached_ms = max(row.watermark_ms, row.move_state.paused_until_ms, now_ms - MAX_MOVE_MS)
+    reached_ms = max(row.watermark_ms, now_ms - MAX_MOVE_MS)
     for each in placements(row, reached_ms) if row.spec.shift else ():
         if each.due_ms > now_ms:
             return max(reached_ms, min(now_ms, each.at_ms - 1))

@@ -8,9 +8,10 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import Final
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from fencepost.models.shift import SHIFT_REMOVED
+from fencepost.models.shift import PARTLY_PAUSED, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
 from fencepost.runner.calendar.shifting import end_of_day_ms, is_excluded, local_day, moved_ms
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import keeps_planning, planning_start
@@ -19,7 +20,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.planning import moves as placing
-from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, Moves, ScheduleSpec
+from fencepost.runner.planning.pauses import is_paused, unexcused
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, MissedReason, Moves, PauseStart, ScheduleSpec
 
 DAY_MS: Final = 86_400_000
 
@@ -54,14 +56,12 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
     if passed_ms and _has_unmoved(timing, moves, decided_ms):
         passed_ms = []  # they wait for the last unmoved one, and passing over them would drop it too
+    if row is not None and is_paused(row):
+        moves = _in_pause(row, spec, timing, moves)
+        passed_ms = passed_ms if _is_idle(row) else []  # the end of the pause decides them
     overdue_ms = {*_stranded(moves, timing), *set(coming_ms).intersection(passed_ms)}
-    overdue_ms.update(at_ms for at_ms in moves.overdue if at_ms <= moves.lost_until_ms)  # skipped wherever they move
-    if row is not None:
-        overdue_ms.update(_lost_before_pause(row, timing, moves, head))
-    if row is not None and not (row.enabled or is_continued or spec.is_delivery):
-        # A new `shift` puts these coming times in doubt at once, and the end of the pause would pass over them.
-        overdue_ms.update(at_ms for at_ms in lost_ms if at_ms > now_ms)
-    overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
+    if row is not None and row.enabled:
+        overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
     moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
     # The apply records these itself, because no plan would during a pause.
     removed = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in _stranded(moves, timing) if not spec.shadow)
@@ -69,7 +69,7 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     if row is not None and keeps_planning(spec, row):
         return Replanned(*identity, watermark_ms, moves, removed)
 
-    from_ms = max(start.watermark_ms, moves.paused_until_ms if moves.paused_until_ms > now_ms else 0)
+    from_ms = start.watermark_ms
     left_out_ms: list[int] = []
     served_until_ms = 0
     if row is not None and row.deleted_ms is None and not has_same_times(spec, row):
@@ -77,41 +77,57 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         from_ms = max(from_ms, taken_ms)
         served_until_ms = taken_ms if moves.carried else 0  # those dates keep their former times, even in a pause
         served_until_ms = max(served_until_ms, taken_ms if row.enabled else _paid_ahead_until_ms(row, timing))
-        is_planning = not (_is_idle(row, now_ms) or spec.shadow)
+        is_planning = not (_is_idle(row) or spec.shadow)
         left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
     skipped = (*removed, *(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms))
     return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped, served_until_ms)
 
 
 def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
-    """Return where planning continues after a pause that leaves out the occurrences due by `resumed_ms`."""
+    """Return where planning continues after a pause. What fell due by `resumed_ms` is excused or skipped."""
     moves, _ = _survey(row, head, resumed_ms)
-    from_ms = max(resumed_ms, moves.paused_until_ms)
-    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(moves, from_ms))
+    left_out = {each.at_ms: _reason_after_pause(row, head, moves, each) for each in unexcused(row, resumed_ms)}
+    skipped = tuple(Missed(at_ms, at_ms, 1, reason) for at_ms, reason in left_out.items())
+    waiting_ms = tuple(at_ms for at_ms in moves.carried if at_ms not in left_out)
+    moves = replace(moves, carried=waiting_ms, pause_start=UNSET)
+    from_ms = max(resumed_ms, _due_until_ms(row, resumed_ms))
+    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(moves, from_ms), skipped)
 
 
 def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
-    """Return the progress that a deleted or pruned schedule keeps. Its waiting occurrences become outstanding."""
+    """Return the progress that a deleted or pruned schedule keeps. Its waiting occurrences become outstanding.
+
+    So do those that its pause has not excused by then.
+    """
     moves, _ = _survey(row, head, now_ms)
-    kept = replace(moves, carried=carried_ahead(row, now_ms), overdue=())
-    waiting_ms = [at_ms for at_ms in moves.carried if at_ms not in kept.carried]
+    waiting_ms = sorted({*moves.carried, *(each.at_ms for each in unexcused(row, now_ms))})
     skipped = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in waiting_ms if not row.spec.shadow)
-    from_ms = max([now_ms, moves.paused_until_ms, *moves.carried])
+    from_ms = max([now_ms, _due_until_ms(row, now_ms), *waiting_ms])
+    kept = replace(moves, carried=(), pause_start=UNSET)
     return Replanned(row.schedule_id, row.definition_revision, *_pass_over(kept, from_ms), skipped)
 
 
-def carried_to_come(row: Schedule, now_ms: int) -> list[int]:
-    """Return the carried occurrences that are not due yet. One that was overdue may precede `paused_until_ms`."""
-    moves = row.move_state
-    undecided_ms = [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms and at_ms not in moves.overdue]
-    with suppress(BadExpression):  # as in `_survey`
-        return [at_ms for at_ms in undecided_ms if _due_ms(placing.stored_timing(row), moves, at_ms) > now_ms]
-    return []
+def _reason_after_pause(row: Schedule, head: Head, moves: Moves, placed: placing.Placed) -> MissedReason:
+    is_lost = placed.at_ms <= moves.lost_until_ms or placed.due_ms <= (head.restored_ms or 0)
+    if is_lost and not row.spec.is_delivery:
+        return "restored"  # the lost cluster may have ended the pause
+    return placed.skipped or PARTLY_PAUSED
 
 
-def carried_ahead(row: Schedule, now_ms: int) -> tuple[int, ...]:
-    """Return the carried occurrences whose nominal times are still to come too, so that a removal drops nothing due."""
-    return tuple(at_ms for at_ms in carried_to_come(row, now_ms) if at_ms > now_ms)
+def _in_pause(row: Schedule, spec: ScheduleSpec, new: Timing, moves: Moves) -> Moves:
+    """Keep what the end of a pause needs to know, and an edit during it would hide."""
+    if not spec.shift:  # an occurrence that fell due early must not become a mere exclusion
+        early_ms = (each.at_ms for each in unexcused(row, moves.edited_ms) if is_excluded(new, each.at_ms))
+        moves = replace(moves, carried=tuple(sorted({*moves.carried, *early_ms})))
+    return replace(moves, pause_start=_pause_start(row, spec))
+
+
+def _pause_start(row: Schedule, spec: ScheduleSpec) -> PauseStart | UnsetType:
+    if not spec.shift and not has_same_times(spec, row):
+        return UNSET  # the new times never moved
+    if row.move_state.pause_start or not (row.spec.shift or spec.shift):
+        return row.move_state.pause_start
+    return PauseStart(row.spec.shift or None, row.spec.exclude, row.spec.calendars)
 
 
 def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: int) -> list[int]:
@@ -128,23 +144,6 @@ def _has_unmoved(timing: Timing, moves: Moves, after_ms: int) -> bool:
     earlier = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
     unmoved = (each for each in earlier if each.at_ms not in moves.carried)  # a carried one moves all the same
     return any(placing.place(timing, moves, each).skipped is None for each in unmoved)
-
-
-def _lost_before_pause(row: Schedule, new: Timing, moves: Moves, head: Head) -> list[int]:
-    """Return the occurrences that a restored pause has left out, and that a new definition makes due before it began.
-
-    The lost cluster may have had this edit while they were still to come. The pause would not have excused them then.
-    """
-    paused_ms = row.paused_ms
-    if paused_ms is None or paused_ms > (head.restored_ms or 0):
-        return []
-    if not row.is_shifted or row.deleted_ms is not None or row.spec.is_delivery:
-        return []
-    with suppress(BadExpression):  # as in `_survey`
-        old = placing.stored_timing(row)
-        left_out_ms = _nominal_times(row, row.watermark_ms, min(moves.paused_until_ms, paused_ms + MAX_MOVE_MS))
-        return [each for each in left_out_ms if _due_ms(new, moves, each) <= paused_ms < _due_ms(old, moves, each)]
-    return []
 
 
 def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:
@@ -175,39 +174,35 @@ def _without_stranded(row: Schedule, moves: Moves) -> Moves:
     return moves
 
 
-def _is_idle(row: Schedule, now_ms: int) -> bool:
-    """Return whether a schedule would not have paid its latest period anyway. A pause counts once it has left one out."""
-    if row.reached_max_runs or row.spec.shadow:
-        return True
-    if row.enabled:
-        return False
-    with suppress(BadExpression):  # as in `_survey`
-        first = next(placing.placements(row, row.watermark_ms), None)
-        return first is not None and first.due_ms <= now_ms
-    return False
+def _is_idle(row: Schedule) -> bool:
+    """Return whether a schedule would not have paid its latest period anyway."""
+    return row.reached_max_runs or row.spec.shadow
 
 
 def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
     """Return a schedule's state as its current definition leaves it, and the nominal times that are still to come soon.
 
-    The state carries the waiting occurrences, and has in `paused_until_ms` how far the others have fallen due.
+    The state carries the undecided occurrences whose nominal times have passed, unless a pause excuses them.
     """
-    moves = replace(row.move_state, edited_ms=now_ms)
+    moves = replace(row.move_state, edited_ms=now_ms, overdue=(), paused_until_ms=0)
+    coming_ms = [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
     if not row.is_shifted or row.deleted_ms is not None:
-        return replace(moves, carried=carried_ahead(row, now_ms), overdue=(), paused_until_ms=row.watermark_ms), []
-    overdue_ms = tuple(at_ms for at_ms in moves.overdue if at_ms > row.watermark_ms and not row.enabled)
-    due_until_ms, lost_until_ms, coming_ms = now_ms, 0, [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
+        return replace(moves, carried=tuple(at_ms for at_ms in coming_ms if at_ms > now_ms)), []
+    lost_until_ms = 0
     with suppress(BadExpression):  # the stored zone is not installed any more, and this edit may be the repair
-        due_until_ms = placing.due_until_ms(row, now_ms)
-        coming_ms = list(_nominal_times(row, due_until_ms, now_ms + MAX_MOVE_MS))
+        coming_ms = list(_nominal_times(row, placing.due_until_ms(row, now_ms), now_ms + MAX_MOVE_MS))
         if head.restored_ms is not None:
             after_ms = max(row.watermark_ms, head.restored_ms - MAX_MOVE_MS)
             lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
-    waiting_ms = [at_ms for at_ms in coming_ms if at_ms <= now_ms or at_ms in moves.carried]
-    waiting_ms += carried_to_come(row, now_ms)
-    moves = replace(moves, carried=tuple(sorted({*waiting_ms, *overdue_ms})), overdue=overdue_ms)
-    moves = replace(moves, paused_until_ms=due_until_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms))
-    return moves, coming_ms
+    undecided_ms = [*(each.at_ms for each in unexcused(row, now_ms)), *coming_ms]
+    waiting_ms = tuple(at_ms for at_ms in undecided_ms if at_ms <= now_ms or at_ms in moves.carried)
+    return replace(moves, carried=waiting_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms)), coming_ms
+
+
+def _due_until_ms(row: Schedule, now_ms: int) -> int:
+    with suppress(BadExpression):  # as in `_survey`
+        return placing.due_until_ms(row, now_ms)
+    return now_ms
 
 
 def _nominal_times(row: Schedule, after_ms: int, until_ms: int) -> Iterator[int]:
@@ -247,7 +242,8 @@ def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> in
     """Return the end of the last nominal date whose occurrence waits or has moved. New times must not add another."""
     with suppress(BadExpression):  # as in `_survey`
         old = placing.stored_timing(row)
-        until_ms = max(moves.paused_until_ms, now_ms)
+        # In a pause, an occurrence that has fallen due ahead of its nominal time is still undecided.
+        until_ms = max(now_ms, placing.due_until_ms(row, now_ms) if row.enabled else row.watermark_ms)
         placed = placing.placements(row, now_ms - 2 * DAY_MS) if row.spec.shift else ()
         recent = takewhile(lambda each: each.at_ms <= until_ms, placed)
         # One that was planned ahead of its time has moved, even if its holiday has been withdrawn since.
@@ -270,4 +266,4 @@ def _pass_over(moves: Moves, from_ms: int) -> tuple[int, Moves]:
     """Return the watermark and the state with which only the carried occurrences remain up to `from_ms`."""
     from_ms = max(from_ms, moves.calendar_from_ms)
     watermark_ms = min([from_ms, *(at_ms - 1 for at_ms in moves.carried)])
-    return watermark_ms, replace(moves, calendar_from_ms=from_ms, paused_until_ms=0)
+    return watermark_ms, replace(moves, calendar_from_ms=from_ms)

@@ -28,6 +28,7 @@ _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "period_held": "its period was held, or possibly held",
     "period_omitted": "an edit left its period without an occurrence",
     "no_business_day": "there was no business day within 31 days",
+    "partly_paused": "a pause covered only one of its scheduled and its shifted time",
     "shift_removed": "`shift` or the schedule was removed while it waited for a business day",
     "upstream_settled": "a manual run did the work of the schedule before it",
     "unrecorded": "the schedule before it did not start it",

@@ -54,7 +54,7 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     if _needs_replanning(schedule, op) and op.replanned:
         moves.store_replanned(commit, op.replanned, schedule)
     elif op.enabled and schedule.is_shifted:  # the occurrences of the pause are to come again
-        store_moves(commit, schedule, replace(schedule.move_state, paused_until_ms=0))
+        store_moves(commit, schedule, replace(schedule.move_state, paused_until_ms=0, pause_start=UNSET))
     action = "enable" if op.enabled else "disable"
     reason = "catch_up" if op.enabled and op.catch_up else "hold" if held else None
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))

@@ -2,10 +2,10 @@
 
 import json
 import sqlite3
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from fencepost.models.shift import SHIFT_REMOVED
+from fencepost.models.shift import PARTLY_PAUSED, SHIFT_REMOVED
 from fencepost.models.wording import MAX_NAMED, abbreviate
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.tables.required_chains import chains_through
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.planning.pauses import unexcused
 from fencepost.runner.planning.replanning import replan_removal
 from fencepost.runner.schedule_spec import MAX_MOVE_MS
 
@@ -26,11 +27,16 @@ MAX_EXAMINED: Final = 500
 """The schedules that the note on a stop reads."""
 MAX_SEARCHED: Final = 50
 """The removed schedules that are searched for a waiting occurrence."""
+_BOTH_TIMES: Final = "both its scheduled and its shifted time"
 _RECORDED_AHEAD: Final = f"""{chains_through()}, spans AS (
     SELECT chains.namespace, name, first_ms, last_ms FROM chains CROSS JOIN skips ON schedule_id = link_id AND last_ms > :now
     UNION ALL SELECT chains.namespace, chains.name, json_extract(value, '$[0]'), json_extract(value, '$[1]')
     FROM chains CROSS JOIN schedules ON schedule_id = link_id, json_each(early_spans) WHERE json_extract(value, '$[1]') > :now)
     SELECT namespace || '/' || name, MAX(MIN(first_ms), :now), MAX(last_ms) FROM spans GROUP BY 1"""  # noqa: S608 -- constants
+_PARTLY_PAUSED: Final = (
+    "SELECT first_ms FROM skips WHERE schedule_id = ? AND reason = ? AND outstanding_revision IS NOT NULL"
+    " AND resolution IS NULL ORDER BY last_ms DESC LIMIT ?"
+)
 _NEXT_IDS: Final = (
     f"SELECT schedule_id FROM schedules INDEXED BY schedules_defined WHERE {NOT_JOB} AND schedule_id > ?"  # noqa: S608 -- the same
     f" ORDER BY schedule_id LIMIT {SLICE_ROWS}"
@@ -42,7 +48,10 @@ def notes_on(op: Op, result: Mapping[str, Any]) -> Sliced[list[str]]:
     match op:
         case SetEnabled(enabled=False):
             db = yield
-            return _notes_on_stop(db, [(op.namespace, op.name)])
+            return [*_notes_on_stop(db, [(op.namespace, op.name)]), *_notes_on_shifted_pause(db, op)]
+        case SetEnabled() if not result.get("unchanged"):
+            db = yield
+            return list(_notes_on_resumption(db, op))
         case Delete():
             db = yield
             return notes_on_removal(db, [(op.namespace, op.name)], queries.head(db).now_ms)
@@ -50,6 +59,32 @@ def notes_on(op: Op, result: Mapping[str, Any]) -> Sliced[list[str]]:
             return (yield from _notes_on_rewind())
         case _:
             return []
+
+
+def _notes_on_shifted_pause(db: sqlite3.Connection, op: SetEnabled) -> Iterator[str]:
+    """Name the occurrences that a timed pause will not excuse. Without an end, only the rule is known."""
+    row = queries.schedule_named(db, op.namespace, op.name)
+    if row is None or not (row.is_shifted and row.spec.is_required) or row.spec.shadow:
+        return
+    if row.resume_ms is None:
+        yield f"under `shift`, an occurrence is still owed unless the pause covers {_BOTH_TIMES}"
+    elif times := [format_timestamp(each.at_ms) for each in unexcused(row, row.resume_ms - 1)]:
+        yield (
+            f"the occurrence of {abbreviate(times)} will be skipped and outstanding when the pause ends,"
+            f" because the pause does not cover {_BOTH_TIMES}"
+        )
+
+
+def _notes_on_resumption(db: sqlite3.Connection, op: SetEnabled) -> Iterator[str]:
+    row = queries.schedule_named(db, op.namespace, op.name)
+    if row is None or row.moves is None:
+        return
+    found = db.execute(_PARTLY_PAUSED, (row.schedule_id, PARTLY_PAUSED, MAX_NOTES))
+    if times := [format_timestamp(at_ms) for (at_ms,) in sorted(found)]:
+        yield (
+            f"{row.spec.qualified_name}: the occurrence of {abbreviate(times)} is outstanding,"
+            f" because a pause did not cover {_BOTH_TIMES}; see `fencepost runs --outstanding`"
+        )
 
 
 def notes_on_removal(db: sqlite3.Connection, full_names: Collection[tuple[str, str]], now_ms: int) -> list[str]:

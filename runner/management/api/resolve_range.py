@@ -152,7 +152,7 @@ def _refuse_waiting_occurrence(schedule: Schedule, span: ScheduleRange, now_ms: 
         at, due = format_timestamp(first.at_ms), format_timestamp(first.due_ms)
         advice = Advice(
             f"the occurrence of {at} is shifted to {due}, and only past occurrences can be resolved",
-            "choose an earlier end; to keep it from running, use {}",
+            "choose an earlier end; to keep it from running, use {}, and resolve it after that pause",
             f"fencepost disable {schedule.spec.qualified_name} --until {format_timestamp(first.due_ms + 1_000)}",
         )
         raise refusal_problem("not_planned", {"scheduled_for": at}, advice)

@@ -75,7 +75,8 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         _SHIFTED_TO_PAST + ", so it is skipped; backfill it if its work has not been done at another time"
     ),
     Code.SHIFTED_DURING_PAUSE: (
-        _SHIFTED_TO_PAST + "; the schedule is paused, so it catches up or is recorded as missed when the pause ends"
+        "{schedule}: the occurrence of {at} is now due at {due}, and the schedule is paused. It runs if the pause ends"
+        " before then. Otherwise it becomes outstanding, unless the pause covers its scheduled and shifted times"
     ),
     Code.SHIFTED_INTO_LOST_HISTORY: (
         "{schedule}: the occurrence of {at} may have run before the cluster was restored, so it is skipped;"

@@ -11,6 +11,7 @@ from fencepost.runner.calendar.timing import MAX_SKIPS
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning import moves
 from fencepost.runner.planning.moves import Placed
+from fencepost.runner.planning.pauses import is_paused
 from fencepost.runner.schedule_spec import After, Manual
 
 
@@ -24,7 +25,10 @@ def past_until_ms(root: Schedule, now_ms: int) -> int:
 
 def scheduled_now_ms(root: Schedule, now_ms: int) -> int:
     """Return the present or, if `shift` has brought a later occurrence forward to the past, its scheduled time."""
-    return now_ms if root.moves is None else max(now_ms, past_until_ms(root, now_ms))
+    if root.moves is None:
+        return now_ms
+    # One that has fallen due in a pause is still undecided.
+    return max(now_ms, root.watermark_ms if is_paused(root) else past_until_ms(root, now_ms))
 
 
 def due_ms(root: Schedule, at_ms: int) -> int:

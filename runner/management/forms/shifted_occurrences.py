@@ -5,7 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.schedules import ExplainedForm
-from fencepost.models.shift import MAX_MOVE_DAYS, NO_BUSINESS_DAY, SHIFT_REMOVED
+from fencepost.models.shift import MAX_MOVE_DAYS, NO_BUSINESS_DAY, PARTLY_PAUSED, SHIFT_REMOVED
 from fencepost.runner.calendar import Timing
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.shifting import is_excluded, moved_ms
@@ -14,7 +14,8 @@ from fencepost.runner.planning.moves import Placed
 
 SKIP_REASONS: Final = {
     NO_BUSINESS_DAY: f"`shift` found no business day within {MAX_MOVE_DAYS} days",
-    SHIFT_REMOVED: "it was waiting for a business day when `shift` or the schedule was removed",
+    SHIFT_REMOVED: "it was waiting for a business day or in a pause when `shift` or the schedule was removed",
+    PARTLY_PAUSED: "the schedule was paused, but the pause did not cover both its scheduled and its shifted time",
 }
 _NOT_MOVED: Final = "not shifted, because one of its two times had passed when `shift` was applied"
 

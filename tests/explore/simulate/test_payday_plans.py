@@ -46,7 +46,7 @@ OVERDUE_IN_A_PAUSE = (SATURDAY, 10, "pause"), (SATURDAY, 11, *CLOSE_MONDAY)
 
 
 def test_fixed_seeds():
-    counts = sum((passed(draw_paydays(seed)).counts for seed in (2, 97, 166)), Counter())
+    counts = sum((passed(draw_paydays(seed)).counts for seed in (2, 32, 166)), Counter())
     assert counts.keys() >= {"payments on time, moved", "payroll: outstanding", "payslips: paid", "restores"}
 
 
@@ -139,9 +139,30 @@ def test_the_bank_imports_no_product_code(module):
     assert imported - own <= {"collections", "copy", "dataclasses", "datetime", "itertools", "typing", "zoneinfo"}
 
 
-def test_an_edit_does_not_bring_back_an_early_payday_that_a_pause_left_out():
+def test_an_edit_does_not_bring_back_an_early_payday_that_a_pause_left_outstanding():
     steps = (FRIDAY, 10, "pause"), (SATURDAY, 10, "resume", False), (SATURDAY, 11, "edit", {"shift": NEXT})
-    assert not payroll(SUNDAY, PREVIOUS, *steps).is_paid(bank.PAYROLL, date(2026, 9, SUNDAY))
+    assert payroll(SUNDAY, PREVIOUS, *steps).counts["outstanding paydays that were made up"] == 1
+
+
+@pytest.mark.parametrize(("hours", "result"), [(24, "outstanding"), (72, "excused")])
+def test_a_timed_pause_excuses_a_payday_only_if_it_covers_both_times(hours, result):
+    steps = (FRIDAY, 10, "pause", hours), (TUESDAY, 10, "read_advice")
+    assert payroll(SUNDAY, PREVIOUS, *steps).counts[f"payroll: {result}"] == 1
+
+
+def test_a_pause_does_not_excuse_a_payday_that_was_due_after_it_when_it_began():
+    steps = (
+        (FRIDAY, 9, *CLOSE_MONDAY),
+        (FRIDAY, 10, "pause"),
+        (SATURDAY, 9, *OPEN_MONDAY),
+        (MONDAY, 20, "resume", False),
+    )
+    assert payroll(MONDAY, NEXT, *steps).counts["payroll: outstanding"] == 1
+
+
+def test_a_resumption_with_a_catch_up_pays_the_payday_of_the_pause():
+    """The bank alone must notice if it does not."""
+    payroll(FRIDAY, PREVIOUS, (FRIDAY, 10, "pause"), (FRIDAY, 20, "resume", True), catch_up=["latest", 720])
 
 
 @pytest.mark.parametrize("resumed_hour", [18, 20])

@@ -96,23 +96,13 @@ def double_intervals_with_an_origin(patch):
     patch.setattr(timing, "_interval_times", doubled)
 
 
-def leave_out_overdue_paydays_at_a_resumption(patch):
-    replan = moved_edits.replan_resumption
-
-    def replan_without_overdue(*args):
-        replanned = replan(*args)
-        return structs.replace(replanned, moves=structs.replace(replanned.moves, carried=(), overdue=()))
-
-    patch.setattr(moved_edits, "replan_resumption", replan_without_overdue)
+def excuse_every_payday_of_a_pause(patch):
+    patch.setattr(replanning, "unexcused", lambda *_: [])
 
 
 def catch_up_at_every_resumption(patch):
     replan = moved_edits.replan_resumption
     patch.setattr(moved_edits, "replan_resumption", lambda row, head, _: replan(row, head, row.paused_ms))
-
-
-def forget_paydays_that_are_no_longer_overdue(patch):
-    patch.setattr(replanning, "carried_to_come", lambda *_: [])
 
 
 def move_paydays_two_hours_late(patch):
@@ -199,7 +189,7 @@ CASES = {
     ),
     "payday that is still overdue after a second edit": (
         payroll_plan(MONDAY, PREVIOUS, *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, "edit", {"shift": ["previous", 1]})),
-        leave_out_overdue_paydays_at_a_resumption,
+        excuse_every_payday_of_a_pause,
         "neither paid nor outstanding",
     ),
     "retimed payday that falls due in a pause": (
@@ -214,11 +204,6 @@ CASES = {
         ),
         catch_up_at_every_resumption,
         "should not start unasked",
-    ),
-    "payday that is no longer overdue": (
-        payroll_plan(MONDAY, PREVIOUS, *OVERDUE_IN_A_PAUSE, (SATURDAY, 12, *OPEN_MONDAY), (SUNDAY, 9, "resume", False)),
-        forget_paydays_that_are_no_longer_overdue,
-        "did not start on its day",
     ),
     "payday that is placed again for a catch-up": (
         payroll_plan(
@@ -247,8 +232,8 @@ CASES = {
         pass_over_ten_more_days_at_a_retiming,
         "neither paid nor outstanding",
     ),
-    "overdue payday before one in lost history": (
-        saved_plan("paydays_without_a_business_day_before_a_lost_one"),
+    "payday after those in lost history": (
+        payroll_plan("*", PREVIOUS, (FRIDAY, 12, "lose_history", 12, None), (SATURDAY, 12, *CLOSE_MONDAY)),
         extend_lost_history_by_a_week,
         "did not start on its day",
     ),

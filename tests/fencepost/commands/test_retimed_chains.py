@@ -196,38 +196,13 @@ def make_february_overdue_and_move_it_back(office):
     office.cli("enable hr/payroll")
 
 
-@pytest.mark.parametrize("cron", ["0 9 10 * *", "0 9 24 * *", "0 6 25 * *", "0 12 25 * *"])
-@pytest.mark.parametrize("rename", [{}, {"name": "wages", "renamed_from": "payroll"}], ids=["kept", "renamed"])
-def test_retiming_a_payday_that_was_overdue_leaves_no_period_out(office, cron, rename):
-    make_february_overdue_and_move_it_back(office)
-    retimed = payroll("payroll", 25) | {"cron": cron} | rename
-    assert "left out" not in office.deploy(retimed, payslips(retimed["name"]))
-    office.live_until(3, 31)
-    assert (office.done, office.outstanding()) == ({"pay": [2, 3], "report": [2, 3]}, [])
-
-
-@pytest.mark.parametrize("is_revived", [False, True])
-def test_a_later_day_does_not_repeat_a_payday_that_was_overdue(office, is_revived):
-    make_february_overdue_and_move_it_back(office)
-    if is_revived:
-        office.deploy(entry("audit", "audit", cron="0 9 1 1 *"))
-    office.deploy(payroll("payroll", 26), payslips("payroll"))
-    office.live_until(3, 31)
-    assert office.done == {"pay": [2, 3], "report": [2, 3]}
-    assert office.outstanding() == []
-
-
+@pytest.mark.parametrize("name", ["payroll", "wages"])
 @pytest.mark.parametrize(("day", "pasted"), [(10, ["backfill"]), (24, []), (26, [])])
-def test_a_replacement_pays_the_month_of_a_payday_that_was_overdue(office, day, pasted):
+def test_a_payday_that_a_pause_has_left_undecided_is_retimed_like_any_other(office, name, day, pasted):
     make_february_overdue_and_move_it_back(office)
-    assert office.paste(office.deploy(payroll("wages", day), payslips("wages"))) == pasted
+    assert office.paste(office.deploy(payroll(name, day), payslips(name))) == pasted
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [2, 3], "report": [2, 3]}, [])
-
-
-def carry_an_overdue_february(office):
-    make_february_overdue_and_move_it_back(office)
-    return {}
 
 
 def let_february_wait_for_monday(office):
@@ -238,11 +213,10 @@ def let_february_wait_for_monday(office):
     return on_monday
 
 
-@pytest.mark.parametrize("carry", [carry_an_overdue_february, let_february_wait_for_monday])
 @pytest.mark.parametrize("is_paused", [False, True])
 @pytest.mark.parametrize(("day", "skipped"), [(27, ["2027-02-27"]), (10, [])])
-def test_a_second_retiming_counts_the_payday_that_keeps_its_old_time(office, carry, is_paused, day, skipped):
-    shift = carry(office)
+def test_a_second_retiming_counts_the_payday_that_keeps_its_old_time(office, is_paused, day, skipped):
+    shift = let_february_wait_for_monday(office)
     if is_paused:
         office.cli("disable hr/payroll")
     office.deploy(payroll("payroll", 26) | shift, payslips("payroll"))

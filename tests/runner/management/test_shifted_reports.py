@@ -231,12 +231,44 @@ async def test_an_apply_in_a_pause_says_that_an_overdue_payday_waits_for_the_res
     desk = await Desk.declared(PREVIOUS)
     desk.live_until(now)
     await desk.change("disable")
-    assert "catches up or is recorded as missed when the pause ends" in await desk.warnings(**closed("01-23"))
+    assert "and the schedule is paused" in await desk.warnings(**closed("01-23"))
     desk.live_until("01-24")
     assert (desk.payments, desk.outstanding()) == ([], {})
     await desk.change("enable")
     desk.live_until("01-24")
-    assert desk.outstanding() == {"01-25": "missed_window"}
+    assert desk.outstanding() == {"01-25": "partly_paused"}
+
+
+@pytest.mark.parametrize(("until", "is_owed"), [("01-24", True), ("01-26", False)])
+async def test_a_timed_pause_names_the_payday_that_it_does_not_excuse(until, is_owed):
+    desk = await Desk.declared(PREVIOUS)
+    printed = await desk.printed(f"disable demo/tick --until {format_timestamp(ms(until))}")
+    assert (f"{SUNDAY} will be skipped and outstanding" in printed) == is_owed
+    desk.live_until("01-27")
+    why = await desk.printed(f"why demo/tick --from {SUNDAY} --to {SUNDAY}")
+    assert ("the pause did not cover both" in why, "was disabled then" in why) == (is_owed, not is_owed)
+
+
+async def test_enable_names_the_payday_that_it_leaves_outstanding_and_its_command_pays_it():
+    desk = await Desk.declared(PREVIOUS, **MONTHLY)
+    assert "still owed unless the pause covers both" in await desk.printed("disable demo/tick")
+    desk.live_until("01-24")
+    assert f"{SUNDAY} is outstanding" in await desk.printed("enable demo/tick")
+    await desk.printed(re.search("fencepost (backfill [^`\n]+)", await desk.printed("runs --outstanding"))[1])
+    desk.work()
+    assert (desk.payments, desk.outstanding()) == ([("01-25", "01-24")], {})
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "now", "due"),
+    [(closed(), closed("02-25"), "02-20", "02-24"), (closed("02-25"), closed(), "02-24 12:00", "02-25")],
+)
+async def test_an_apply_names_the_payday_that_it_moves_into_a_pause_or_out_of_it(before, after, now, due):
+    desk = await Desk.declared(PREVIOUS, since="02-01", **before)
+    await desk.change("disable", until=format_timestamp(ms("02-24 18:00")))
+    desk.live_until(now)
+    assert f"{FEBRUARY} is now due at {format_timestamp(ms(due))}, and the" in await desk.warnings(**after)
+    assert not await desk.warnings(retention_s=86_400 * 99)
 
 
 @pytest.mark.parametrize(("shift", "outstanding"), [(PREVIOUS, {}), (NEXT, {"01-25": "shift_removed"})])
@@ -365,6 +397,7 @@ async def test_the_pause_that_resolve_advises_skips_only_the_waiting_payday():
     assert f"is shifted to {MONDAY}" in refusal.err
     await desk.printed(re.search("`fencepost (disable [^`]+)`", refusal.err)[1])
     desk.live_until("02-26")
+    await desk.printed(f"resolve demo/tick --from {SUNDAY} --to {SUNDAY} --done --because paid")
     assert (desk.payments, desk.outstanding()) == ([("02-25", "02-25")], {})
 
 

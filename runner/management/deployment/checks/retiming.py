@@ -58,7 +58,7 @@ from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.moves import Placed
-from fencepost.runner.planning.replanning import carried_ahead, carried_to_come, taken_until_ms
+from fencepost.runner.planning.replanning import taken_until_ms
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -110,16 +110,10 @@ class Retiming:
     keeps_root: bool = False
 
     def scheduled_now_ms(self, head: Head) -> int:
-        """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date.
-
-        It also includes a coming occurrence that was once overdue, because that runs at its old time all the same.
-        """
+        """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
         if self.root is None:
             return head.now_ms
-        carried_ms = carried_ahead(self.root, head.now_ms)
-        if carried_ms and not self.keeps_root:  # they will not run, and only they hold the watermark ahead
-            return max(head.now_ms, self._last_recorded_ms())
-        now_ms = max([due_times.scheduled_now_ms(self.root, head.now_ms), *carried_ms])
+        now_ms = due_times.scheduled_now_ms(self.root, head.now_ms)
         if self.root.deleted_ms is not None:
             return now_ms
         # A later hour on a date that has moved is never planned, so it repeats nothing.
@@ -129,11 +123,6 @@ class Retiming:
                 taken_ms, following.at_ms - 1
             )  # in another zone, that date can end after the next one begins
         return max(now_ms, taken_ms)
-
-    def _last_recorded_ms(self) -> int:
-        if self.last is None:
-            return 0
-        return self.last.last_ms if isinstance(self.last, SkipRange) else self.last.scheduled_for_ms or 0
 
 
 def read_retiming(
@@ -522,7 +511,9 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
             history = History(None, has_run=False, old_since_ms=since_ms)
     if retiming.root is not None and retiming.keeps_root:
         # A carried occurrence has no record yet, and an earlier retiming may have taken it out of the old calendar.
-        carried_ms = max(carried_to_come(retiming.root, head.now_ms), default=0)
+        moves = retiming.root.move_state
+        undecided_ms = (at_ms for at_ms in moves.carried if at_ms > retiming.root.watermark_ms)
+        carried_ms = max((at_ms for at_ms in undecided_ms if at_ms not in moves.overdue), default=0)
         if (history.last_ms or 0) < carried_ms <= now_ms:
             history = History(carried_ms, has_run=True, old_since_ms=since_ms)
     unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))

@@ -8,16 +8,23 @@ from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final
 
+import msgspec
+from msgspec.structs import replace
+
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
 from fencepost.runner.calendar.shifting import is_excluded, moved_ms
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms import due_times
 from fencepost.runner.planning.moves import Placed, place
+from fencepost.runner.planning.pauses import is_paused, unexcused
 from fencepost.runner.planning.replanning import replan
 from fencepost.runner.schedule_spec import LATENESS_MS, MAX_MOVE_MS, Moves, ScheduleSpec, max_lateness_ms
 
@@ -38,7 +45,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         replanned = replan(row, spec, commit.head, commit.now_ms)
         moves = replanned.moves
         timing = timing_of(spec, planning_start(spec, row, commit.head, commit.version).anchor_ms)
-        for at_ms in sorted({*moves.overdue} - {*before.overdue}):
+        for at_ms in sorted({*moves.overdue, *_moved_in_pause(context, row, spec, replanned)} - {*before.overdue}):
             placed = place(timing, moves, Occurrence(at_ms))
             found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
         skipped_ms = (skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED)
@@ -54,15 +61,31 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             after_ms = max(commit.now_ms, replanned.watermark_ms, moves.calendar_from_ms)
             found += ((Code.SHIFTED_TOO_FAR, at_ms, at_ms) for at_ms in _without_business_day(timing, moves, after_ms))
     for code in dict.fromkeys(code for code, _, _ in found):
-        times_ms = [(at_ms, due_ms) for each, at_ms, due_ms in found if each is code]
+        times_ms = [(at_ms, due_ms) for each, at_ms, due_ms in dict.fromkeys(found) if each is code]
         for count, (at_ms, due_ms) in enumerate(times_ms[:_MAX_NAMED], 1):
             others = len(times_ms) - count if count == _MAX_NAMED else 0
             at = format_timestamp(at_ms) + (f" (and {others} more)" if others else "")
             yield Finding(code, spec.qualified_name, {"at": at, "due": format_timestamp(due_ms)})
 
 
+def _moved_in_pause(context: Context, row: Schedule | None, spec: ScheduleSpec, replanned: Replanned) -> set[int]:
+    """Return the occurrences that an edit moves into a pause or out of it, if that ends at its `until`, or else now."""
+    if row is None or not is_paused(row):
+        return set()
+    commit = context.commit
+    start = planning_start(spec, row, commit.head, commit.version)._replace(watermark_ms=replanned.watermark_ms)
+    edited = replace(row, spec=spec, moves=msgspec.json.encode(replanned.moves).decode(), **start._asdict())
+    end_ms = commit.now_ms if row.resume_ms is None else row.resume_ms - 1
+    before_ms, after_ms = ({each.at_ms for each in unexcused(version, end_ms)} for version in (row, edited))
+    # Someone may have counted on the pause to stop these.
+    postponed_ms = {
+        at_ms for at_ms in before_ms if has_same_times(spec, row) and due_times.due_ms(edited, at_ms) > end_ms
+    }
+    return (after_ms - before_ms) | postponed_ms
+
+
 def _code_of_overdue(context: Context, spec: ScheduleSpec, moves: Moves, placed: Placed) -> Code:
-    """Return what becomes of an occurrence that was still to come, and is due at once."""
+    """Return what becomes of an occurrence that was still to come, and is due at once or in a pause."""
     restored_ms = context.commit.head.restored_ms or 0
     if not spec.is_delivery and (placed.at_ms <= moves.lost_until_ms or placed.due_ms <= restored_ms):
         return Code.SHIFTED_INTO_LOST_HISTORY

@@ -7,7 +7,8 @@ from datetime import UTC, date, datetime, timedelta
 from typing import NamedTuple
 
 from tests.explore.simulate.careless.timetable import period_of
-from tests.explore.simulate.paydays.forecast import Forecast, Payday
+from tests.explore.simulate.paydays.forecast import Forecast, Pause, Payday, moved
+from tests.explore.simulate.paydays.terms import MAX_MOVE_DAYS, dates_from
 
 PAYROLL, PAYSLIPS = "payroll", "payslips"
 QUEUE = timedelta(minutes=55)
@@ -44,18 +45,12 @@ class Debt(NamedTuple):
         since: when it could first start.
         may_start: it may launch.
         must_start: nothing is in its way.
-        is_owed: it must be paid or outstanding.
-        was_paused: nothing was recorded when it fell due, so a later edit may have placed it again.
-        awaits_resumption: it is overdue, and the current pause still keeps it from being recorded.
     """
 
     payday: Payday
     since: datetime
-    may_start: bool
-    must_start: bool
-    is_owed: bool = True
-    was_paused: bool = False
-    awaits_resumption: bool = False
+    may_start: bool = False
+    must_start: bool = False
 
 
 class Bank:
@@ -73,10 +68,12 @@ class Bank:
         self._forecast, self._debts, self._launches = Forecast(), {}, []
         self._history = []  # the terms of every accepted file
         self._requested, self._closed = set(), set()  # accounts and dates
-        self._created_at, self._paused_at = None, None
-        self._superseded = frozenset()  # dates of a new trigger whose periods keep the former one's paydays
-        self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
-        self._lost = []  # the spans of history that restores have lost
+        self._created_at = None
+        self._excused = set()  # dates that a pause covered
+        self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
+        self._added_behind = frozenset()  # dates that an edit added when they, or later ones, had fallen due
+        self._left_out = frozenset()  # those of them that were excluded when `shift` was added
+        self._restores = []  # the time of each, and the position in `_history` of the file in its backup
 
     def launches(self):
         return self._launches
@@ -91,85 +88,94 @@ class Bank:
     def _launches_of(self, account, day):
         return [each for each in self._launches if (each.account, each.day) == (account, day)]
 
-    def _advance(self, *, was_down=False):
-        """Turn the paydays that have fallen due into debts."""
-        for payday in self._forecast.take_due(self._now()):
-            self._debts[payday.day] = self._debt_of(
-                payday, self._now() if was_down or payday.is_overdue else payday.due
-            )
+    def _advance(self, *, is_late=False):
+        """Turn the paydays that have fallen due into debts. With `is_late`, none of them could start before now."""
+        now, pause = self._now(), self._forecast.pause
+        if pause is not None and pause.until is not None and pause.until <= now:
+            self._end_pause(pause.until)
+        if self._forecast.pause is not None:
+            return
+        paydays = self._forecast.take(lambda each: each.due <= now)
+        latest = max((each.due for each in paydays if each.can_run), default=None)
+        for payday in paydays:
+            self._debts[payday.day] = self._debt_of(payday, now if is_late else payday.due, payday.due == latest)
 
-    def _debt_of(self, payday, since):
-        if self._paused_at is not None:
-            # A pause excuses a payday that falls due during it, but not one that an edit moves into the past.
-            is_owed = payday.is_overdue and (payday.due < self._paused_at or not payday.is_doubtful)
-            awaits = payday.is_overdue and payday.is_carried
-            awaits = awaits and not self._forecast.is_skipped_for_good(payday, self._forecast.terms)
-            # A retiming leaves open whether a carried payday is owed, but does not keep it from catching up.
-            return Debt(payday, since, is_owed or awaits, False, is_owed, was_paused=True, awaits_resumption=awaits)
-        if not payday.has_day or any(start < payday.due <= end for start, end in self._lost):
-            return Debt(payday, since, may_start=False, must_start=False)
-        delay = since - payday.due
-        is_restored = any(payday.due <= end for _, end in self._lost)
-        catches_up = self.catch_up["policy"] == "all" and delay < self.catch_up["window"] - QUEUE and not is_restored
-        # The lost cluster may have moved a date that this one leaves unmoved.
-        may_be_lost = bool(self._lost) and payday.day <= self._forecast.unmoved_until
-        must_start = (not delay or catches_up) and not payday.is_doubtful and not may_be_lost
-        return Debt(payday, since, may_start=delay <= self.catch_up["window"], must_start=must_start)
+    def _debt_of(self, payday, since, is_latest):
+        if not payday.can_run or any(payday.due <= restored_at for restored_at, _ in self._restores):
+            return Debt(payday, since)
+        delay, window = since - payday.due, self.catch_up["window"]
+        catches_up = {"all": True, "latest": is_latest, "none": False}[self.catch_up["policy"]]
+        is_in_time = not delay or (catches_up and delay < window - QUEUE)
+        is_held_back = payday.day in self._retimed or payday.day <= self._doubted_until()
+        return Debt(payday, since, may_start=delay <= window, must_start=is_in_time and not is_held_back)
+
+    def _doubted_until(self):
+        """Return the last date that a file from the backup onwards makes due before a restore. It may have been paid."""
+        days = [date.min]
+        for restored_at, position in self._restores:
+            for terms in self._history[position:]:
+                nearby = dates_from(terms.date_of(restored_at) - timedelta(MAX_MOVE_DAYS), 2 * MAX_MOVE_DAYS + 1)
+                paydays = (moved(terms, day, terms.time_on(day)) for day in filter(terms.is_nominal, nearby))
+                days += (each.day for each in paydays if each.due <= restored_at)
+        return max(days)
+
+    def _excuse_covered(self, end):
+        covered = self._forecast.take(lambda each: self._forecast.is_covered(each, end))
+        self._excused.update(each.day for each in covered)
+
+    def _end_pause(self, end):
+        """Apply the manual's rule: a payday is excused, or is outstanding, unless it is still to come."""
+        self._excuse_covered(end)
+        self._owe_without_run(lambda each: each.due <= end)
+        self._forecast.pause = None
+
+    def _owe_without_run(self, is_stopped):
+        """Expect the coming paydays that a predicate selects to become outstanding instead of running."""
+        for payday in self._forecast.take(is_stopped):
+            self._debts[payday.day] = Debt(payday, self._now())
 
     def deploying(self):
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
-        saved = copy(self._forecast), dict(self._debts), list(self._history), self._superseded, self._left_out
-
-        def undo():
-            self._forecast, self._debts, self._history, self._superseded, self._left_out = saved
-
-        return undo
+        names = ("_forecast", "_debts", "_history", "_excused", "_retimed", "_added_behind", "_left_out")
+        saved = {name: copy(getattr(self, name)) for name in names}
+        return lambda: vars(self).update(saved)
 
     def deployed(self, terms):
         """Record an apply, and return the paydays that it moves into the past."""
+        now, forecast = self._now(), self._forecast
+        former = forecast.terms or terms
         self._history.append(terms)
-        now = self._now()
         self._created_at = self._created_at or now
-        self._place_overdue_again(terms)
-        self._allow_later_hours(terms)
-        known, unmoved_until = set(self._forecast.coming), self._forecast.unmoved_until
-        passed_over = self._forecast.deploy(terms, now, self._debts.keys())
-        added = self._forecast.coming.keys() - known
-        self._supersede(added, terms.per)
-        self._left_out |= {day for day in added if day <= min(unmoved_until, max(self._debts, default=date.min))}
-        for day in passed_over:
-            self._debts[day] = Debt(Payday(day, terms.time_on(day), now), now, False, False, is_owed=False)
-        overdue = [each for each in self._forecast.coming.values() if each.is_overdue]
-        self._advance()
-        return overdue
+        is_retimed = not terms.has_times_of(former)
+        if is_retimed or None in (terms.shift, former.shift):  # the paydays of the pause so far no longer move
+            self._excuse_covered(now)
+        if terms.shift is None:
+            self._owe_without_run(lambda each: min(each.nominal, each.due) <= now and not terms.is_open(each.day))
 
-    def _supersede(self, added, per):
-        """Excuse the added dates that precede a payday which has fallen due, if their own period has had one too."""
-        served, last = {period_of(per, day) for day in self._debts}, max(self._debts, default=date.min)
-        self._superseded |= {day for day in added if day < last and period_of(per, day) in served}
+        if terms.shift is None and is_retimed:
+            self._restart_pause(terms)
 
-    def _place_overdue_again(self, terms):
-        """Follow the overdue paydays of the current pause. One that moves to the future is no longer a debt."""
-        for day, debt in list(self._debts.items()):
-            if not debt.awaits_resumption or self._launches_of(PAYROLL, day) or (PAYROLL, day) in self._closed:
-                continue
-            if self._forecast.is_skipped_for_good(debt.payday, terms):
-                self._debts[day] = debt._replace(awaits_resumption=False)
-            elif self._forecast.take_back(debt.payday, terms, self._now()):
-                del self._debts[day]
+        before, unshifted_until = forecast.coming, forecast.unshifted_until
+        forecast.deploy(terms, now, self._debts.keys(), self._doubted_until())
+        added = forecast.coming.keys() - before.keys()
+        last_due = max([*self._debts, *self._excused], default=date.min)
+        self._added_behind |= {day for day in added if day <= last_due or forecast.coming[day].due <= now}
+        self._left_out |= {day for day in added & self._added_behind if day <= unshifted_until}
+        if is_retimed:
+            self._note_retiming(before)
+        end = (forecast.pause and forecast.pause.until) or now
+        due = [each for each in forecast.coming.values() if each.due <= now and not forecast.is_covered(each, end)]
+        self._advance(is_late=True)
+        return [each for each in due if each.day in before and before[each.day].due > now]
 
-    def _allow_later_hours(self, terms):
-        """A pause excuses an occurrence, and not its date. A retiming may give that date one that is still to come."""
-        for day, debt in list(self._debts.items()):
-            is_excused = debt.was_paused and not debt.is_owed
-            is_retimed = terms.is_nominal(day) and terms.time_on(day) != debt.payday.nominal
-            has_passed = debt.payday.nominal <= self._now()
-            if is_excused and is_retimed and has_passed and terms.time_on(day) > self._now():
-                self._debts[day] = debt._replace(may_start=True)
-
-    def _record_overdue(self):
-        self._debts = {day: debt._replace(awaits_resumption=False) for day, debt in self._debts.items()}
+    def _note_retiming(self, before):
+        """The period that the former trigger has served may last until its next occurrence that is not excluded."""
+        now = self._now()
+        today = self._forecast.terms.date_of(now)
+        first = min(day for day, each in self._forecast.coming.items() if min(each.nominal, each.due) > now)
+        served_until = min((day for day, each in before.items() if each.nominal > now), default=first)
+        self._retimed |= set(dates_from(today, (max(first, served_until) - today).days + 1))
 
     def check_warned(self, overdue, warnings):
         self.counts["paydays that an edit moved into the past"] += len(overdue)
@@ -180,41 +186,43 @@ class Bank:
 
     def removed(self):
         self._advance()
-        self._forecast.remove(self._now())
-        self._record_overdue()
-        self._advance()
+        now = self._now()
+        self._excuse_covered(now)
+        self._owe_without_run(lambda each: min(each.nominal, each.due) <= now)
+        self._restart_pause(self._forecast.terms)
 
-    def paused(self):
+    def _restart_pause(self, terms):
+        """The rules at the start of a pause do not outlive the removal of the schedule, or of its times and `shift`."""
+        self._forecast.pause = self._forecast.pause and self._forecast.pause._replace(terms=terms)
+
+    def paused(self, until):
         self._advance()
-        self._paused_at = self._paused_at or self._now()
+        pause = self._forecast.pause or Pause(self._now(), self._forecast.terms, until)
+        self._forecast.pause = pause._replace(until=until)
 
     def resuming(self, *, catches_up):
         self._advance()
-        for day, debt in self._debts.items() if self._paused_at else ():
-            if debt.since >= self._paused_at:
-                self._debts[day] = debt._replace(since=self._now(), may_start=debt.may_start or catches_up)
-        self._paused_at = None
-        self._record_overdue()
+        if self._forecast.pause is not None and not catches_up:
+            self._end_pause(self._now())
+        self._forecast.pause = None
+        self._advance(is_late=True)
 
     def going_down(self):
         self._advance()
 
     def coming_up(self):
-        self._advance(was_down=True)
+        self._advance(is_late=True)
 
     def back_up(self):
         self._advance()
-        return self._now(), copy(self._forecast)
+        return len(self._history) - 1, copy(self._forecast)
 
     def restored(self, backup):
         """Return to the backup's forecast. What it places in lost history must not start any more."""
         self._advance()
-        carried = self._forecast.carried()
-        taken_at, self._forecast = backup
-        coming = carried | self._forecast.coming
-        self._forecast.coming = {day: each for day, each in coming.items() if day not in self._debts}
-        self._forecast.restored_at = self._now()
-        self._lost.append((taken_at, self._now()))
+        position, self._forecast = backup
+        self._forecast.take(lambda each: each.day in self._debts)
+        self._restores.append((self._now(), position))
         self._advance()
 
     def requested(self, account, first, last):
@@ -291,9 +299,9 @@ class Bank:
         debt = self._debts.get(launch.day)
         if debt is None or not debt.may_start:
             self._report(f"a date was paid that should not start unasked: {launch.day}, {debt}")
-        elif self._now() > debt.since + QUEUE and not debt.was_paused:
+        elif self._now() > debt.since + QUEUE:
             self._report(f"a payday was paid late: {debt}")
-        elif launch.shifted_to != debt.payday.due and not debt.was_paused:
+        elif launch.shifted_to != debt.payday.due:
             self._report(f"a job received the wrong moved time: {launch.shifted_to} for {debt.payday}")
         else:
             kind = "caught up" if debt.since > debt.payday.due else "on time"
@@ -311,19 +319,38 @@ class Bank:
             self._report(f"a backfill from before the creation paid a date twice without a warning: {day}")
         listed = {(item.account, day) for item in outstanding for day in self._days_of(item)}
         for day, debt in self._debts.items():
-            if debt.must_start and day not in self._left_out and not self._has_launch_in_period(day):
+            if not self._is_owed(day):
+                continue
+            if debt.must_start and not self._has_launch_in_period(day):
                 self._report(f"a payday did not start on its day: {debt}")
-            if debt.is_owed and day not in self._superseded | self._left_out:
-                self._account_for(PAYROLL, day, listed)
+            self._account_for(PAYROLL, day, listed)
+        for day in self._debts.keys() | self._excused:
             if self.has_payslips and self.is_paid(PAYROLL, day):
                 self._account_for(PAYSLIPS, day, listed)
-        for account, day in sorted(listed):
-            debt = self._debts.get(day)
-            may_be_lost = debt is not None and any(debt.payday.due <= end for _, end in self._lost)
+        self.counts["payroll: excused"] += len(self._excused)
+        for item in outstanding:
+            self._check_listed(item)
+
+    def _is_owed(self, day):
+        """A date that an edit adds behind another is not owed if its period has a payday already, or predates `shift`."""
+        if day not in self._added_behind:
+            return True
+        per = self._history[-1].per
+        others = (self._debts.keys() - self._added_behind) | self._excused
+        return day not in self._left_out and all(period_of(per, each) != period_of(per, day) for each in others)
+
+    def _check_listed(self, item):
+        """Check that an outstanding item has no occurrence that is paid or excused, unless a restore hides that."""
+        for day in sorted(self._days_of(item)):
+            if day <= self._doubted_until():
+                continue
+            payments = [each for each in self._launches_of(item.account, day) if each.has_succeeded]
             # Without `once`, a new hour gives a paid date a second occurrence, which a person has to resolve.
-            may_be_surplus = self.per is None and len({each.hour for each in self._history}) > 1
-            if self.is_paid(account, day) and not may_be_lost and not may_be_surplus:
-                self._report(f"a paid date is outstanding: {account} for {day}")
+            if any(self.per or item.first <= each.nominal <= item.last for each in payments):
+                self._report(f"a paid date is outstanding: {item.account} for {day}")
+            has_occurrence = day in self._debts or (PAYROLL, day) in self._requested
+            if day in self._excused and not has_occurrence:
+                self._report(f"an excused date is outstanding: {item.account} for {day}")
 
     def check_not_needed(self, item, others, *, asks_to_check):
         """Check that a payday which is advised to be closed unpaid shares its period with work that may be done.
@@ -338,8 +365,8 @@ class Bank:
         for day in self._days_of(item):
             self.counts["paydays that were advised as not needed"] += 1
             # The cluster cannot rule out a payment in history that it has lost or pruned.
-            unknown = [self._history[-1].date_of(end) for _, end in self._lost]
-            unknown += [each for each in self._debts if self.is_pruned and each < day]
+            unknown = [self._history[-1].date_of(restored_at) for restored_at, _ in self._restores]
+            unknown += [each for each in (*self._debts, *self._excused) if self.is_pruned and each < day]
             if self.is_pruned and asks_to_check:  # that includes an excluded date, once its skip is pruned
                 unknown += self._days_of(Item(PAYROLL, self._created_at, item.first)) - {day}
             if all(period_of(per, each) != period_of(per, day) for each in (*days, *unknown)):

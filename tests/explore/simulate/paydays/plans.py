@@ -91,7 +91,8 @@ class _Operator:
             (1, [("paste",)]),
             (1, [("resolve", random.randrange(9))]),
             (1, [("fail_next", random.choice(("payroll", "payslips")))]),
-            (2, [("pause",)]),
+            (3, [("pause",)]),
+            (2, [("pause", random.randint(2, 120))]),
             (2, [("failover",)]),
             (1, [("lose_reply", random.choice(("command", "permit")))]),
         )

@@ -167,10 +167,15 @@ class PaydayScenario(CommandLineScenario):
             await asyncio.sleep(10)
             assert await self._deploy(self._terms, self._names)
 
-    async def do_pause(self):
-        self.oracle.paused()
+    async def do_pause(self, hours=None):
+        """Pause until `resume`, or for some hours. A timed pause ends between two bursts, and at no payday's time."""
+        until = None if hours is None else timestamp((self.cluster.now_s() // HOUR_S + hours) * HOUR_S - 900)
+        self.oracle.paused(until and datetime.fromisoformat(until))
         self._is_paused = True
-        assert (await self._command("disable", self._name_of(PAYROLL))).succeeded
+        if until is not None:
+            self.cluster.pulse_in((datetime.fromisoformat(until) - self._now()).total_seconds() + 1)
+        flags = [] if until is None else ["--until", until]
+        assert (await self._command("disable", self._name_of(PAYROLL), *flags)).succeeded
 
     async def do_resume(self, catches_up):
         if self._is_paused:

@@ -95,7 +95,7 @@ async def test_a_waiting_payday_survives_an_edit_and_gets_no_second_occurrence(e
 
 @pytest.mark.parametrize("edit", [{}, {"cron": "* * * * *", "start": "2026-03-01T00:00:00Z"}])
 async def test_removing_shift_leaves_a_waiting_payday_outstanding(edit):
-    payroll = await Payroll.declared(NEXT, PAYSLIPS, required=None)
+    payroll = await Payroll.declared(NEXT, PAYSLIPS | {"idempotent": True}, required=None)
     payroll.live_until("01-25 12:00")
     await payroll.edit(shift=None, **edit)
     payroll.live_until("02-01")
@@ -154,29 +154,92 @@ async def test_a_new_shift_moves_only_what_is_still_to_come(is_created, shift, n
 
 @pytest.mark.parametrize("is_timed", [False, True])
 @pytest.mark.parametrize(
-    ("shift", "paused", "resumed", "paid"),
+    ("shift", "paused", "resumed", "paid", "is_outstanding"),
     [
-        (NEXT, "01-24", "01-25 12:00", [("01-25", "01-26")]),
-        (NEXT, "01-25 12:00", "01-26 09:30", []),
-        (PREVIOUS, "01-22", "01-23 09:30", []),
-        (PREVIOUS, "01-24", "01-24 12:00", [("01-25", "01-23")]),
+        (NEXT, "01-24", "01-25 12:00", [("01-25", "01-26")], False),
+        (NEXT, "01-24", "01-26 09:30", [], False),
+        (NEXT, "01-25 12:00", "01-26 09:30", [], True),
+        (PREVIOUS, "01-22", "01-23 09:30", [], True),
+        (PREVIOUS, "01-22", "01-25 09:30", [], False),
+        (PREVIOUS, "01-24", "01-24 12:00", [("01-25", "01-23")], False),
     ],
 )
-async def test_a_pause_leaves_out_what_falls_due_in_it(is_timed, shift, paused, resumed, paid):
-    payroll = await Payroll.declared(shift)
+async def test_a_pause_excuses_a_payday_only_if_it_covers_both_times(
+    is_timed, shift, paused, resumed, paid, is_outstanding
+):
+    payroll = await Payroll.declared(shift, PAYSLIPS)
     payroll.live_until(paused)
     await payroll.change("disable", **({"until": format_timestamp(ms(resumed))} if is_timed else {}))
     payroll.live_until(resumed)
     await payroll.change("enable")
     payroll.live_until("02-01")
-    assert (payroll.payments, payroll.outstanding()) == (paid, {})
-    await payroll.in_range("backfill", "01-25")
-    assert payroll.payments == (paid or [("01-25", "02-01")])
+    assert (payroll.payments, payroll.outstanding()) == (paid, {"01-25": "partly_paused"} if is_outstanding else {})
+    assert list(payroll.outstanding("payslips")) == list(payroll.outstanding())
+    await payroll.in_range("backfill", "01-25", include_skipped=is_outstanding)
+    assert payroll.payments == payroll.paid["payslips"] == (paid or [("01-25", "02-01")])
 
 
-@pytest.mark.parametrize(("catch_up", "paid"), [(False, []), (True, [("02-25", "02-25")])])
+@pytest.mark.parametrize(
+    ("paused", "resumed", "owed"), [("01-25 12:00", "07-01", "01-25"), ("01-02", "07-24 12:00", "07-25")]
+)
+async def test_a_long_pause_leaves_only_the_payday_at_its_edge_outstanding(paused, resumed, owed):
+    payroll = await Payroll.declared(NEXT if owed == "01-25" else PREVIOUS)
+    payroll.live_until(paused)
+    await payroll.change("disable")
+    payroll.live_until(resumed)
+    await payroll.change("enable")
+    assert (payroll.payments, payroll.outstanding()) == ([], {owed: "partly_paused"})
+
+
+@pytest.mark.parametrize("edit", [closed(), closed() | {"shift": None}])
+@pytest.mark.parametrize(("resumed", "outstanding"), [("02-25 12:00", {"02-25": "partly_paused"}), ("02-26 12:00", {})])
+async def test_a_pause_must_cover_the_shifted_time_that_a_payday_had_at_its_start(edit, resumed, outstanding):
+    payroll = await Payroll.declared(NEXT, since="02-01", **closed("02-25"))
+    await payroll.change("disable")
+    await payroll.edit(**edit)
+    await payroll.edit(command={"argv": ["fixed"]})
+    payroll.live_until(resumed)
+    await payroll.change("enable")
+    payroll.live_until("03-01")
+    assert (payroll.payments, payroll.outstanding()) == ([], outstanding)
+
+
+@pytest.mark.parametrize("catch_up", [False, True])
+async def test_a_pause_is_not_judged_by_the_definition_of_an_earlier_one(catch_up):
+    payroll = await Payroll.declared(NEXT, since="02-01", **closed("02-25"))
+    await payroll.change("disable")
+    await payroll.edit(**closed())
+    await payroll.change("enable", catch_up=catch_up)
+    await payroll.change("disable")
+    payroll.live_until("02-25 12:00")
+    await payroll.change("enable")
+    assert (payroll.payments, payroll.outstanding()) == ([], {})
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_removal_in_a_pause_leaves_an_early_payday_outstanding(is_deleted):
+    payroll = await Payroll.declared(PREVIOUS)
+    await payroll.change("disable")
+    payroll.live_until("01-24")
+    await (payroll.change("delete") if is_deleted else payroll.edit(shift=None))
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
+
+
+async def test_a_pause_loses_no_payday_at_the_previous_cluster_version():
+    payroll = Payroll()
+    payroll.live.version, payroll.clock.now_ms = 11, ms("01-22")
+    await payroll.edit(shift=PREVIOUS)
+    await payroll.change("disable")
+    await payroll.edit(command={"argv": ["fixed"]})
+    assert "pause_start" not in payroll.row().moves
+    payroll.live_until("01-24")
+    await payroll.change("enable")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "missed_window"})
+
+
+@pytest.mark.parametrize("catch_up", [False, True])
 @pytest.mark.parametrize("edit", [closed(), {"shift": None}])
-async def test_a_payday_of_a_pause_is_placed_again_only_for_a_catch_up(catch_up, paid, edit):
+async def test_a_payday_that_an_edit_moves_out_of_a_pause_is_paid(catch_up, edit):
     payroll = await Payroll.declared(TWO_DAYS_EARLIER if "shift" in edit else PREVIOUS, since="02-01")
     await payroll.edit(**({} if "shift" in edit else closed("02-25")))
     await payroll.change("disable")
@@ -184,7 +247,7 @@ async def test_a_payday_of_a_pause_is_placed_again_only_for_a_catch_up(catch_up,
     await payroll.edit(**edit)
     await payroll.change("enable", catch_up=catch_up)
     payroll.live_until("03-01")
-    assert payroll.payments == paid
+    assert (payroll.payments, payroll.outstanding()) == ([("02-25", "02-25")], {})
 
 
 async def test_a_pause_does_not_excuse_a_payday_that_an_edit_moves_into_the_past():
@@ -195,7 +258,7 @@ async def test_a_pause_does_not_excuse_a_payday_that_an_edit_moves_into_the_past
     await payroll.edit(command={"argv": ["fixed"]})
     await payroll.change("enable")
     payroll.live_until("03-01")
-    assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "missed_window"})
+    assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "partly_paused"})
 
 
 async def test_a_dependant_that_leaves_shadow_mode_follows_a_waiting_payday():
@@ -246,19 +309,21 @@ async def test_a_backfill_does_not_repeat_the_dates_that_waited_through_a_retimi
 
 
 @pytest.mark.parametrize(
-    ("paused", "settings", "outstanding"),
+    ("paused", "settings", "resumed", "outstanding"),
     [
-        ("01-23 08:00", {}, ["01-25 06:00"]),
-        ("01-23 08:00", {"required": None, **MONTHLY}, ["01-25 06:00"]),
-        ("01-23 05:00", {"cron": "0 7 24 * *"}, []),
+        ("01-23 08:00", {}, "01-23 08:30", ["01-25 06:00"]),
+        ("01-23 08:00", {"required": None, **MONTHLY}, "01-23 08:30", ["01-25 06:00"]),
+        ("01-23 05:00", {"cron": "0 7 24 * *"}, "01-23 08:30", ["01-25 06:00"]),
+        ("01-23 05:00", {"cron": "0 7 24 * *"}, "01-26", []),
     ],
 )
-async def test_a_retiming_in_a_pause_loses_only_a_payday_that_the_pause_left_out(paused, settings, outstanding):
+async def test_a_pause_judges_a_retimed_payday_by_its_new_times(paused, settings, resumed, outstanding):
     payroll = await Payroll.declared(PREVIOUS, **settings)
     payroll.live_until(paused)
     await payroll.change("disable")
     payroll.live_until("01-23 08:30")
     await payroll.edit(cron="0 6 25 * *")
+    payroll.live_until(resumed)
     await payroll.change("enable")
     payroll.live_until("02-01")
     assert (payroll.payments, list(payroll.outstanding())) == ([], outstanding)
@@ -414,17 +479,18 @@ async def test_a_removal_does_not_report_a_payday_that_is_no_longer_overdue(edit
     assert (payroll.payments, payroll.outstanding()) == (paid, {})
 
 
-async def test_a_pause_does_not_hide_a_payday_that_an_edit_has_placed_in_lost_history():
+@pytest.mark.parametrize(("resumed", "outstanding"), [("02-24 14:00", {"02-25": "restored"}), ("02-26", {})])
+async def test_a_payday_that_an_edit_in_a_pause_has_placed_in_lost_history_never_runs(resumed, outstanding):
     payroll = await Payroll.declared(PREVIOUS, since="02-01")
     payroll.restore_at(payroll.back_up(), "02-24 12:00")
     payroll.live_until("02-24 13:00")
     await payroll.change("disable")
     await payroll.edit(**closed("02-25"))
     await payroll.edit(**closed())
-    payroll.live_until("02-26")
+    payroll.live_until(resumed)
     await payroll.change("enable")
     payroll.live_until("03-01")
-    assert (payroll.payments, payroll.outstanding()) == ([], {"02-25": "restored"})
+    assert (payroll.payments, payroll.outstanding()) == ([], outstanding)
 
 
 @pytest.mark.parametrize("returned", [PREVIOUS, NEXT])
@@ -461,16 +527,16 @@ async def test_a_dependant_is_not_advised_as_not_needed_while_its_upstream_is_ou
     assert payroll.paid["payslips"][-1] == payroll.payments[-1] == ("01-22", "02-28")
 
 
-async def test_a_pause_keeps_a_payday_that_a_holiday_moves_into_the_past_behind_overdue_ones():
+async def test_a_payday_that_a_holiday_moves_into_the_past_waits_for_one_that_a_returning_shift_left_unmoved():
     payroll = await Payroll.declared(PREVIOUS, since="02-23 12:00", cron="0 9 24,26 2 *")
     await payroll.change("disable")
     await payroll.edit(shift=TWO_DAYS_EARLIER)
     await payroll.edit(shift=None)
-    assert "is not shifted" not in str(await payroll.edit(shift=TWO_DAYS_EARLIER))  # the 24th is overdue again
-    assert "2026-02-26T09:00:00Z is now due" in str(await payroll.edit(**closed("02-25")))
+    assert "it runs at its scheduled time" in str(await payroll.edit(shift=TWO_DAYS_EARLIER))
+    await payroll.edit(**closed("02-25"))
     await payroll.change("enable")
     payroll.live_until("03-01")
-    assert (payroll.payments, payroll.outstanding()) == ([], dict.fromkeys(["02-24", "02-26"], "missed_window"))
+    assert (payroll.payments, payroll.outstanding()) == ([("02-24", "02-24"), ("02-26", "02-24")], {})
 
 
 @pytest.mark.parametrize(("is_pruned", "target"), [(True, {}), (False, BONUS), (True, BONUS)])
