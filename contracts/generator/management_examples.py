@@ -92,6 +92,7 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     "/v1/cancel/batch": {"run_ids": ["r1"], "jobs": [{"namespace": "ops", "id": "Order-42"}]},
     "/v1/resolve": {"run_id": "r1", "outcome": "done"},
     "/v1/resolve/batch": {"run_ids": ["r1", "r2"], "outcome": "not_needed"},
+    "/v1/resolve/period": PING | {"period": "2026-12", "outcome": "done"},
     "/v1/resolve/range": PING | {"from": "2026-12-16T10:00:00Z", "to": "2026-12-16T10:01:00Z", "outcome": "done"},
     "/v1/redeliver": {"run_id": "r1", "delivered": True},
     "/v1/freeze": {},

@@ -280,6 +280,13 @@ OPERATIONS: Final = {
     ("POST", "/v1/resolve/batch"): _change(
         "resolve_batch", "Resolve up to 200 runs", "404 409", description=_BATCH, needs_reason=True
     ),
+    ("POST", "/v1/resolve/period"): _change(
+        "resolve_period",
+        "Resolve a whole period of a schedule's `once`",
+        description="Returns 409 while a run of the period is unfinished, and 422 if the schedule has no such period.",
+        needs_reason=True,
+        stale=True,
+    ),
     ("POST", "/v1/resolve/range"): _change(
         "resolve_range",
         "Resolve a schedule's past occurrences that have no run",

@@ -17,11 +17,13 @@ from fencepost.models.resolutions import (
     DONE,
     NOT_NEEDED,
     RESOLVE,
+    RESOLVE_PERIOD,
     RESOLVE_RANGE,
     UNDO,
     Decision,
     OccurrencesForm,
     ResolveBody,
+    ResolvePeriodBody,
     ResolveRangeBody,
 )
 from fencepost.runner.ids import format_timestamp
@@ -40,16 +42,18 @@ def register(commands: Commands) -> None:
         "changes. Requires --because."
     )
     resolve = add_change(commands, "resolve", description, _resolve)
-    description = f"{RUN_HELP}; with --from and --to, the schedule's NS/NAME"
+    description = f"{RUN_HELP}; with --period, or --from and --to, the schedule's NS/NAME"
     resolve.add_argument("run", nargs="?", metavar="RUN", type=text_argument, help=description)
     for decision, description in _DECISIONS.items():
         resolve.add_argument(f"--{decision.replace('_', '-')}", action="store_true", help=description)
+    description = "under `once`, resolve this whole period, such as 2027-05; a coming occurrence is then skipped"
+    resolve.add_argument("--period", type=text_argument, help=description)
     add_time_range(resolve, " of occurrences that have no run", required=False)
     selection.add_bulk_options(resolve, "resolve")
 
 
 def _resolve(arguments: Namespace, shell: Shell) -> Exit:
-    """Resolve one run, the runs that match filters, or a schedule's occurrences without a run."""
+    """Resolve one run, the runs that match filters, a named period, or a schedule's occurrences without a run."""
     decisions = [each for each in _DECISIONS if getattr(arguments, each)]
     if len(decisions) != 1:
         raise InputError("give exactly one of --done, --not-needed and --undo")
@@ -59,6 +63,8 @@ def _resolve(arguments: Namespace, shell: Shell) -> Exit:
         # The printed commands end in it, and one that is pasted unread would record unpaid work as done.
         raise InputError(f"TEXT is a placeholder; {_REASON_HINT}")
     (decision,) = decisions
+    if arguments.period is not None:
+        return _resolve_period(decision, arguments, shell)
     if (arguments.first, arguments.last) != (None, None):
         return _resolve_range(decision, arguments, shell)
     if selection.is_bulk(arguments):
@@ -67,6 +73,22 @@ def _resolve(arguments: Namespace, shell: Shell) -> Exit:
         return selection.run_bulk_action("resolve", arguments.state, arguments, shell, decision=decision)
     run_id = resolve_run_for_change(arguments, shell, lambda name: RESOLVE.call(ResolveBody(name, decision)))
     return shell.change(arguments, RESOLVE.call(ResolveBody(run_id, decision)))
+
+
+def _resolve_period(decision: Decision, arguments: Namespace, shell: Shell) -> Exit:
+    if arguments.run is None:
+        raise InputError("--period needs the schedule's NS/NAME")
+    options = {
+        "--from": arguments.first,
+        "--to": arguments.last,
+        "--dry-run": arguments.dry_run,
+        "--as-of": arguments.as_of,
+    }
+    if given := [*selection.given_filters(arguments), *(name for name, value in options.items() if value)]:
+        raise InputError(f"{given[0]} is not allowed with --period")
+    name = schedule_name(arguments.run)
+    body = ResolvePeriodBody(name.namespace, name.name, arguments.period, decision)
+    return shell.change(arguments, RESOLVE_PERIOD.call(body))
 
 
 def _resolve_range(decision: Decision, arguments: Namespace, shell: Shell) -> Exit:

@@ -35,7 +35,7 @@ from fencepost.models.common import ScheduleName
 from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBody, Redelivered
 from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
 from fencepost.models.recovery import ATTEST, ATTEST_HOST
-from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE
+from fencepost.models.resolutions import RESOLVE, RESOLVE_PERIOD, RESOLVE_RANGE
 from fencepost.models.runs import CANCEL_RUN, RERUN, RETRY_NOW, CancelBody, RerunBody, RetryNowBody, RunMoved, ShowForm
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
@@ -219,15 +219,21 @@ async def _load_trigger(ctx: PageContext) -> DialogData:
         _frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)), ctx.fetch(unsettled), unsettled_runs(ctx, name)
     )
     params = (found.rows[0].params or {}) if found.rows and not since else {}
-    return {
+    dialog = {
         "fields": {"schedule": name},  # a link cannot add hidden parameter values
         "inputs": [param_input(*each) for each in params.items()],
         "frozen": since,
+        "error": found.error,
+        "count": 0 if since or found.error else 1,
+    }
+    if period := ctx.param("period"):  # the cautions are about a run that gets today's date
+        unconcerned = {"outstanding": (), "unsettled_runs": (), "waiting": None, "neighbors": None}
+        return {**dialog, **unconcerned, "fields": {"schedule": name, "period": period}}
+    return {
+        **dialog,
         "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
         "unsettled_runs": runs,
         "waiting": found.rows[0].awaiting_upstream if found.rows else None,
-        "error": found.error,
-        "count": 0 if since or found.error else 1,
         **await load_second_run(ctx, next(iter(found.rows), None)),
     }
 
@@ -274,7 +280,7 @@ def _backfill_body(form: Form) -> BackfillBody:
 
 def _trigger_body(form: Form) -> ManualBody:
     """Build a manual run request from the form's schedule and parameter values."""
-    return ManualBody(*_split_name(form["schedule"]), params=submitted_values(form))
+    return ManualBody(*_split_name(form["schedule"]), params=submitted_values(form), period=form.get("period"))
 
 
 def _enable_body(form: Form) -> EnableBody:
@@ -431,6 +437,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     SelectionAction("retry-now-all", "retry_now"),
     RESOLVE_RUN,
     SelectionAction("resolve-all", "resolve"),
+    Action("resolve-period", RESOLVE_PERIOD, resolving.period_body, describe=resolving.describe_period),
     Action(
         "resolve-range",
         RESOLVE_RANGE,

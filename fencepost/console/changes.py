@@ -150,6 +150,8 @@ def _with_job_id(name: str) -> str:
 def _describe_resolution(fact: Fact, runs: str) -> tuple[str, str]:
     """Return the verb and object for a resolution of `runs` or, if the fact names a schedule, of its range."""
     what = f"{plural(fact.count or 1, 'occurrence')} of {fact.namespace}/{fact.name}" if fact.name else runs
+    if fact.period:
+        what = f"{fact.period} of {fact.namespace}/{fact.name}"
     if fact.reason == UNDO:
         return "removed the resolution of", what
     return "resolved", f"{what} as {(fact.reason or '').replace('_', ' ')}"

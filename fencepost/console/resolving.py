@@ -1,4 +1,4 @@
-"""The dialogs that resolve one run or a schedule's range: their data, request bodies and result messages."""
+"""The dialogs that resolve one run, a period or a schedule's range: their data, request bodies and result messages."""
 
 from collections.abc import Mapping, Sequence
 from typing import get_args
@@ -12,9 +12,11 @@ from fencepost.models.common import ActionForm, cautioned_commands
 from fencepost.models.resolutions import (
     Decision,
     OccurrencesForm,
+    PeriodResolved,
     RangeResolved,
     ResolveBody,
     Resolved,
+    ResolvePeriodBody,
     ResolveRangeBody,
 )
 
@@ -38,6 +40,11 @@ def range_body(form: Mapping[str, str]) -> ResolveRangeBody:
     return ResolveRangeBody(namespace, name, first=first, last=last, outcome=decision(form))
 
 
+def period_body(form: Mapping[str, str]) -> ResolvePeriodBody:
+    namespace, _, name = form["schedule"].partition("/")
+    return ResolvePeriodBody(namespace, name, form["period"], decision(form))
+
+
 async def load_range(ctx: PageContext) -> Mapping[str, object]:
     """Fetch the preview, once the range and the outcome are chosen."""
     if not (ctx.param("from") and ctx.param("to") and ctx.param("outcome") in get_args(Decision)):
@@ -57,6 +64,11 @@ def describe_range(result: RangeResolved) -> str:
     changed = plural(_count(result.changed), "occurrence is", "occurrences are")
     warnings = "".join(f" Warning: {each}." for each in result.warnings or ())
     return f"{changed} updated.{left}{warnings} {describe_dependants(offer_backfills(result))}".rstrip()
+
+
+def describe_period(result: PeriodResolved) -> str:
+    skips = f"The occurrence due {result.skips} will be skipped." if result.skips else ""
+    return f"{skips} {describe_range(result) if result.changed or result.left else ''}".strip()
 
 
 def describe_empty_range(result: RangeResolved) -> str:

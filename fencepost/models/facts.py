@@ -57,6 +57,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         stop_cause: what cut the work short: `timeout`, `shutdown`, `kill`, `hook` or `background`.
         backup_at: when the backup of a restore was taken.
         never_launched: the worker's ledger shows that the attempt never started.
+        period: the period of `once` that a resolution names.
     """
 
     code: str
@@ -112,4 +113,5 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     changes: tuple[ValueChange, ...] | None = None
     backup_at: str | None = None
     never_launched: bool | None = None
+    period: str | None = None
     stop_cause: str | None = None

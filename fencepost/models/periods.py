@@ -67,6 +67,11 @@ class PeriodForm(Struct, frozen=True, kw_only=True):
         return period_label(self.per, date.fromisoformat(self.first))
 
     @property
+    def argument(self) -> str:
+        """The label as one word, for `--period`."""
+        return period_argument(self.per, date.fromisoformat(self.first))
+
+    @property
     def full_label(self) -> str:
         """The label, followed by the declaration."""
         return f"{self.label} ({self.id}, once per {self.per})"
@@ -103,7 +108,11 @@ class RecentPeriodForm(PeriodForm, frozen=True, kw_only=True):
             as done, and `open` if it is free or its holder is unfinished. `held` if its holder ended in another way or
             ran other work, and `possibly_held` if it may have run without a record.
         run_id: its outstanding run, or else its holder; null if it has neither. The run may have been pruned.
+        can_trigger: present if nothing holds it, and a trigger can name it.
+        is_resolved: present if a person has resolved the whole period.
     """
 
     state: PeriodState
     run_id: str | None
+    can_trigger: bool | UnsetType = UNSET
+    is_resolved: bool | UnsetType = UNSET

@@ -161,5 +161,31 @@ class RangeResolved(Decided):
     warnings: list[str] | UnsetType = UNSET
 
 
+class ResolvePeriodBody(ScheduleName, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/resolve/period, which requires the parameter `because`.
+
+    Attributes:
+        period: a period of the schedule's `once`, such as `2027-05`.
+        outcome: as for a single run.
+    """
+
+    period: str
+    outcome: Decision
+
+
+class PeriodResolved(RangeResolved, kw_only=True):
+    """The period whose resolution was stored or removed. `changed` includes its scheduled runs, with their states.
+
+    Attributes:
+        manual_runs: the period's manual runs whose resolution was stored or removed.
+        skips: the time of its coming occurrence, which will be skipped; omitted if there is none.
+    """
+
+    period: str
+    manual_runs: list[str]
+    skips: str | UnsetType = UNSET
+
+
+RESOLVE_PERIOD: Final = Mutation("/v1/resolve/period", ResolvePeriodBody, PeriodResolved, Subject.SCHEDULE)
 RESOLVE: Final = Mutation("/v1/resolve", ResolveBody, Resolved, Subject.RUN)
 RESOLVE_RANGE: Final = Mutation("/v1/resolve/range", ResolveRangeBody, RangeResolved, Subject.SCHEDULE)

@@ -211,6 +211,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         awaiting_upstream: present if the request names this schedule, and occurrences wait for an upstream run.
         periods: present if the request names this schedule, and it has `once`: those of its last 12 periods that have
             an occurrence or a run, newest first.
+        next_period: present beside `periods` if a later period has an occurrence: the first such period.
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
@@ -247,6 +248,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     recovering: bool | UnsetType = UNSET
     awaiting_upstream: AwaitingUpstreamForm | UnsetType = UNSET
     periods: list[RecentPeriodForm] | UnsetType = UNSET
+    next_period: RecentPeriodForm | UnsetType = UNSET
     planned_until: str
     pruned_until: str | None
     slot_run_id: str | None

@@ -304,6 +304,11 @@ async def resolutions() -> Rig:
     site.finish(attempt, succeeded=False)
     run, runs = {"run_id": attempt[0], "outcome": "done"}, {"run_ids": [attempt[0]], "outcome": "done"}
     span = {"namespace": "demo", "name": "tick", "from": occurrences.at(1), "to": occurrences.at(3), "outcome": "done"}
+    rent = {"namespace": "demo", "name": "rent"}
+    await site.apply(
+        rent | {"cron": "0 9 1 * *", "once": {"id": "rent", "per": "month"}, "command": {"argv": ["true"]}}
+    )
+    period = rent | {"period": occurrences.at(1)[:7], "outcome": "done"}
     async with serving(site.owner) as at:
         for status, path, body in (
             (409, "resolve", run | {"outcome": "undo"}),
@@ -312,6 +317,10 @@ async def resolutions() -> Rig:
             (200, "resolve/range", span),
             (404, "resolve/range", span | {"name": "none"}),
             (422, "resolve/range", span | {"to": occurrences.at(9)}),
+            (409, "resolve/period", period | {"outcome": "undo"}),
+            (200, "resolve/period", period),
+            (404, "resolve/period", period | {"name": "none"}),
+            (422, "resolve/period", period | {"period": "May"}),
             (200, "resolve/batch", runs),
             (200, "resolve", run),
         ):

@@ -141,6 +141,7 @@ def _changes(site):
         "/v1/retry-now/batch": [Call({"run_ids": late})],
         "/v1/resolve": [Call({"run_id": failed[0], "outcome": "done"})],
         "/v1/resolve/batch": [Call({"run_ids": failed, "outcome": "done"})],
+        "/v1/resolve/period": [Call(named("missed") | {"period": "2026-02", "outcome": "done"}, status=422)],
         "/v1/resolve/range": [Call(named("missed") | FEBRUARY | {"outcome": "done"})],
         "/v1/jobs": [Call(JOB | {"id": "new"})],
         "/v1/jobs/batch": [Call({"jobs": [JOB | {"id": f"new-{n}"} for n in range(100)]})],

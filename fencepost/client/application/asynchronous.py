@@ -20,6 +20,7 @@ from fencepost.client.application.results import (
     JobChange,
     JobStatus,
     PauseResult,
+    ResolvePeriodResult,
     ResolveRangeResult,
     ResolveResult,
     RunChange,
@@ -430,6 +431,15 @@ class AsyncClient(BaseClient[SessionPool]):
         filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(self._operations.resolve_many(options, outcome, because))
+
+    async def resolve_period(
+        self, schedule: str, outcome: Decision, *, period: str, because: str, key: str | None = None
+    ) -> ResolvePeriodResult:
+        """Resolve a whole period of a schedule's `once`, such as one that was paid by other means.
+
+        See `Client.resolve_period`.
+        """
+        return await self._run(self._operations.resolve_period(schedule, outcome, period, because, key))
 
     async def resolve_range(
         self,

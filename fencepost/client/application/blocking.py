@@ -21,6 +21,7 @@ from fencepost.client.application.results import (
     JobChange,
     JobStatus,
     PauseResult,
+    ResolvePeriodResult,
     ResolveRangeResult,
     ResolveResult,
     RunChange,
@@ -516,6 +517,22 @@ class Client(BaseClient[ConnectionPool]):
         filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return self._run(self._operations.resolve_many(options, outcome, because))
+
+    def resolve_period(
+        self, schedule: str, outcome: Decision, *, period: str, because: str, key: str | None = None
+    ) -> ResolvePeriodResult:
+        """Resolve a whole period of a schedule's `once`, such as one that was paid by other means.
+
+        This closes the period's outstanding work, and its coming occurrence is skipped.
+
+        Args:
+            schedule: `NAMESPACE/NAME`.
+            period: such as `"2027-05"`. It can be any period up to the next one that has an occurrence.
+
+        Raises:
+            Refused: a run of the period is unfinished, or the period is too far ahead.
+        """
+        return self._run(self._operations.resolve_period(schedule, outcome, period, because, key))
 
     def resolve_range(
         self,

@@ -78,12 +78,15 @@ from fencepost.models.jobs import (
 from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import (
     RESOLVE,
+    RESOLVE_PERIOD,
     RESOLVE_RANGE,
     UNDO,
     Decision,
+    PeriodResolved,
     RangeResolved,
     ResolveBody,
     Resolved,
+    ResolvePeriodBody,
     ResolveRangeBody,
 )
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
@@ -406,6 +409,13 @@ class Operations:
     def resolve_many(self, options: BulkOptions, outcome: Decision, because: str) -> Steps[BulkResult]:
         check_resolution(outcome, because)
         return bulk_steps(self.retrier, "resolve", options, resolution=(outcome, because), undo=outcome == UNDO)
+
+    def resolve_period(
+        self, schedule: str, outcome: Decision, period: str, because: str, key: str | None
+    ) -> Steps[PeriodResolved]:
+        check_resolution(outcome, because)
+        body = ResolvePeriodBody(*split_name(schedule), period, outcome)
+        return self.retrier.change(RESOLVE_PERIOD.call(body).with_query(because=because), key)
 
     def resolve_range(
         self, schedule: str, outcome: Decision, since: datetime, until: datetime, because: str, key: str | None

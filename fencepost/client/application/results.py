@@ -6,7 +6,7 @@ from fencepost.client import bulk
 from fencepost.models.bulk import ItemResult
 from fencepost.models.definitions import Applied
 from fencepost.models.jobs import JobChanged, JobForm
-from fencepost.models.resolutions import RangeResolved, Resolved
+from fencepost.models.resolutions import PeriodResolved, RangeResolved, Resolved
 from fencepost.models.runs import RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import ScheduleDeleted, ScheduleForm, ScheduleSwitched, Triggered
 
@@ -17,6 +17,7 @@ DeleteResult: TypeAlias = ScheduleDeleted
 JobChange: TypeAlias = JobChanged
 JobStatus: TypeAlias = JobForm
 PauseResult: TypeAlias = ScheduleSwitched
+ResolvePeriodResult: TypeAlias = PeriodResolved
 ResolveRangeResult: TypeAlias = RangeResolved
 ResolveResult: TypeAlias = Resolved
 RunChange: TypeAlias = RunMoved

@@ -82,7 +82,7 @@ def resolve_range(commit: Commit, op: ResolveRange) -> OpResult:
     resolution = new_resolution(commit, op.operation, op.outcome)
     encoded = None if resolution is None else resolutions.encode(resolution)
     skips = [*selection.skips, *_skip_waiting(commit, schedule, selection.waiting)]
-    changed = [_update_skip(commit, schedule, each, encoded) for each in skips]
+    changed = [update_skip(commit, schedule, each, encoded) for each in skips]
     changed += [_insert_unrecorded(commit, schedule, at_ms, encoded) for at_ms in selection.unrecorded]
     if selection.unrecorded:
         _close_planning(commit, schedule, selection.unrecorded[-1])
@@ -212,12 +212,18 @@ def _select_skip(selection: RangeSelection, op: ResolveRange, skip: SkipRange) -
         why = RESOLVED  # the first decision keeps its name and reason
     elif earlier is not None and op.unless_resolved and op.outcome != UNDO:
         why = RESOLVED
-    elif selected is None:
-        why = INDIVISIBLE
     else:
-        selection.skips.append(selected)
+        select_part(selection, op, skip)
         return
     selection.left.append(_describe(whole if selected is None else selected.part, why))
+
+
+def select_part(selection: RangeSelection, op: ResolveRange, skip: SkipRange) -> None:
+    """Add the requested part of a skip range to what changes, unless that part cannot be determined."""
+    if (selected := _requested_part(op, skip)) is None:
+        selection.left.append(_describe((skip.first_ms, skip.last_ms, skip.count), INDIVISIBLE))
+    else:
+        selection.skips.append(selected)
 
 
 def _requested_part(op: ResolveRange, skip: SkipRange) -> _Selected | None:
@@ -250,7 +256,7 @@ def _skip_waiting(commit: Commit, schedule: Schedule, times_ms: list[int]) -> li
     return selected
 
 
-def _update_skip(commit: Commit, schedule: Schedule, selected: _Selected, resolution: str | None) -> SkipRange:
+def update_skip(commit: Commit, schedule: Schedule, selected: _Selected, resolution: str | None) -> SkipRange:
     """Split off the selected part of a skip range and store its resolution. Return that part."""
     # This also keeps the planner from extending the range, whose new occurrences nobody has resolved.
     skip_ranges.replace_range(commit, selected.skip, selected.parts, Cause(commit.voter, "materialise"))

@@ -1,5 +1,7 @@
 """Operations that resolve work. See `states.resolution`."""
 
+from datetime import date
+
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.resolutions import Decision
@@ -66,4 +68,19 @@ class ResolveRange(Struct, frozen=True, tag="resolve_range"):
     due_until_ms: int | UnsetType = UNSET
 
 
-ResolutionChange = Resolve | ResolveRange
+class ResolvePeriod(ResolveRange, frozen=True, kw_only=True, tag="resolve_period"):
+    """Store, replace or remove the resolution of a period of `once`. The range spans that period's occurrences.
+
+    Attributes:
+        day: the local date of its occurrence, or its first date if it has none.
+        coming_ms: the time of that occurrence, if it has yet to fall due. Otherwise that is `passed_ms`.
+        replaces_ms: see `Trigger`.
+    """
+
+    day: date
+    coming_ms: int | None = None
+    passed_ms: int | None = None
+    replaces_ms: int | None = None
+
+
+ResolutionChange = Resolve | ResolveRange | ResolvePeriod

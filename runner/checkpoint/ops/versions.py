@@ -7,6 +7,7 @@ from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Review, Trigger
 from fencepost.runner.schedule_spec import Moves, ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
@@ -14,6 +15,7 @@ from fencepost.worker.protocol.targets import TaskTarget
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Moves, "pause_start"): Feature.PARTLY_PAUSED,
     (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
+    ResolvePeriod: Feature.NAMED_PERIODS,
     (Trigger, "occurrence"): Feature.NAMED_PERIODS,
     (Backfill, "once_decides"): Feature.ONCE_DECIDES_RETIMED,
     (ServedPeriod, "dates"): Feature.SETTLED_REPEATS,

@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from fencepost.models.once import Once
+from fencepost.models.once import Once, Per
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
@@ -26,7 +26,7 @@ Role = Literal["launched", "decided", "possible", "skipped"]
 """What a record means for its period.
 
 launched: its run has had a permit, and holds the period for good.
-decided: a person cancelled or resolved the scheduled occurrence, which holds the period.
+decided: a person cancelled or resolved the scheduled occurrence, or resolved the named period, which holds the period.
 possible: an occurrence may have run in lost or pruned history, or under another scheduler.
 skipped: its run never launched, and holds nothing. The record finds the run when a holder changes.
 """
@@ -36,6 +36,7 @@ Force = Literal["possible", "holder"]
 Verdict = Literal["settled", "waiting", "covered", "outstanding"]
 """What a skipped run needs: nothing, its holder's result, nothing beyond its outstanding holder, or a person."""
 
+_PERIOD_RESOLUTION: Final = "~period/"
 VERDICTS: Final[dict[Result, Verdict]] = {
     "succeeded": "settled",
     "resolved_done": "settled",
@@ -60,6 +61,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         verdict: set while it is skipped for its period, or is settled.
         held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
         is_final: a success has settled it, which no later change of the holder takes back.
+        is_not_needed: it is settled only because its period is resolved as not needed.
         replaces_ms: see `Trigger`. The run's permit copies it to its records.
         named_ms: for a manual run of a named period, the scheduled time that its job receives.
     """
@@ -75,6 +77,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
     verdict: Verdict | None = None
     held_by: str | None = None
     is_final: bool = False
+    is_not_needed: bool = False
     replaces_ms: int | None = None
     named_ms: int | None = None
 
@@ -124,7 +127,7 @@ class PeriodRecord(Struct, frozen=True, gc=False):
             skipped run has its whole period, and a skip range or lost history has the dates of its two ends.
         ref: `ref_of` its run, or else a key that begins with `~`.
         at_ms: when its run was due or triggered. With `until_ms`, the ends of a range.
-        is_scheduled: it is not of a manual run.
+        is_scheduled: it is neither of a manual run nor the resolution of a named period.
         work: from `work_key`; None matches nothing.
         is_forced: a person forced its run.
         replaces_ms: the time of the occurrence that its manual run replaces, if that had no record yet.
@@ -157,6 +160,15 @@ class PeriodRecord(Struct, frozen=True, gc=False):
         """Whether it is known to hold its period."""
         return self.role in {"launched", "decided"}
 
+    @property
+    def is_period_resolution(self) -> bool:
+        """Whether it is the resolution of a named period, which has no run."""
+        return self.ref.startswith(_PERIOD_RESOLUTION)
+
+    def resolves(self, dates: Dates) -> bool:
+        """Return whether it is the resolution of a named period, and has one of these dates."""
+        return self.is_period_resolution and dates.includes(date.fromisoformat(self.last_day))
+
     def matches(self, work: str | None) -> bool:
         return work is not None and self.work == work
 
@@ -172,6 +184,12 @@ class Judgement(NamedTuple):
         """The matching holder, if it has succeeded. Unlike a resolution, that cannot be undone."""
         has_succeeded = self.verdict == "settled" and self.holder is not None and self.holder.result == "succeeded"
         return self.holder if has_succeeded else None
+
+    @property
+    def resolution(self) -> PeriodRecord | None:
+        """The resolution of the named period, if that settles the skip."""
+        is_resolved = self.verdict == "settled" and self.holder is not None and self.holder.is_period_resolution
+        return self.holder if is_resolved else None
 
 
 class Holding(NamedTuple):
@@ -211,6 +229,22 @@ class Holding(NamedTuple):
                     return Judgement(verdict, holder)
         return Judgement("outstanding", next(iter(holders), None))
 
+    def judge_skip(self, work: str | None, per: Per, day: date) -> Judgement:
+        """Like `judge`. A person who resolves a period decides about all of its work, so that needs no match.
+
+        It must be the same period, because one resolved day says nothing about a month.
+        """
+        judgement = self.judge(work)
+        if judgement.success is not None:
+            return judgement
+        found = (
+            each for each in self.records if each.ref == resolution_ref(per) and each.resolves(period_dates(per, day))
+        )
+        resolution = next(found, None)
+        if resolution is None or (judgement.verdict == "settled" and resolution.result != "resolved_done"):
+            return judgement
+        return Judgement("settled", resolution)
+
 
 _encoder: Final = json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
 decode_stamp: Final = lru_cache(maxsize=4_096)(json.Decoder(Stamp).decode)  # each step of a run reads it
@@ -220,6 +254,11 @@ _decode_history: Final = lru_cache(maxsize=256)(json.Decoder(History).decode)
 def ref_of(run: Run) -> str:
     """Return the key of a run's records. Its ID is not enough, because a backfill can give that to another run."""
     return f"{run.run_id}/{run.created_revision or 0}"
+
+
+def resolution_ref(per: Per) -> str:
+    """Return the `ref` of the resolution of a named period."""
+    return _PERIOD_RESOLUTION + per
 
 
 def stamp_of(run: Run) -> Stamp | None:

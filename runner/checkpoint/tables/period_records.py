@@ -52,6 +52,9 @@ _RANGES: Final = (
     f"SELECT {_COLUMNS} FROM {_OF_SCHEDULE} AND until_ms >= ? AND at_ms <= ? AND ref GLOB '~*'"
     " ORDER BY until_ms, once_id, ref"
 )
+_RESOLUTIONS: Final = (
+    f"SELECT {_COLUMNS} FROM {_OF_SCHEDULE} AND ref GLOB '~period/*' ORDER BY until_ms, once_id, last_day, ref"
+)
 _TO_CHECK: Final = f"FROM period_records INDEXED BY period_records_to_check WHERE {AWAITS_SKIP} AND check_ms <= ?"
 _ANY_TO_CHECK: Final = f"SELECT 1 {_TO_CHECK} LIMIT 1"
 _FIRST_TO_CHECK: Final = f"SELECT {_COLUMNS} {_TO_CHECK} ORDER BY check_ms, namespace, once_id, last_day, ref LIMIT ?"
@@ -101,6 +104,11 @@ def with_due_check(db: sqlite3.Connection, now_ms: int, limit: int) -> list[Peri
 def of_ranges(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int) -> list[PeriodRecord]:
     """Return a schedule's records without a run that overlap an inclusive span, under any `id`."""
     return [PeriodRecord(*row) for row in db.execute(_RANGES, (schedule_id, first_ms, last_ms))]
+
+
+def resolutions_of(db: sqlite3.Connection, schedule_id: str) -> list[PeriodRecord]:
+    """Return the resolutions of a schedule's named periods, under any `id`, oldest first."""
+    return [PeriodRecord(*row) for row in db.execute(_RESOLUTIONS, (schedule_id,))]
 
 
 def old_without_run(db: sqlite3.Connection, namespace: str, once_id: str, kept: int, limit: int) -> list[PeriodRecord]:

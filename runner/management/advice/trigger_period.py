@@ -120,6 +120,10 @@ class TriggerPeriod:
 
     def recorded_time_ms(self) -> int | None:
         """Return the time of the period's first run or skip, which may be that of a former trigger."""
+        return next(self.recorded_times_ms(), None)
+
+    def recorded_times_ms(self) -> Iterator[int]:
+        """Yield the times of the period's runs, and the ends of skip ranges that lie in it, oldest first."""
         db, schedule_id = self.commit.tables, self.schedule.schedule_id
         span_ms = times_in_any_zone(self.dates)
         for at_ms in sorted(coverage.recorded_times(db, schedule_id, span_ms, MAX_EXAMINED, newest=False)):
@@ -127,8 +131,7 @@ class TriggerPeriod:
             if record is None or record.reason in DELIBERATE:
                 continue
             if self.dates.includes(self.date_of(record) if isinstance(record, Run) else self.date_of_time(at_ms)):
-                return at_ms
-        return None
+                yield at_ms
 
     def occurrence_ms(self) -> int | None:
         """Return the time of the occurrence that a manual run replaces."""
@@ -331,6 +334,11 @@ def _is_failure_of_period(period: TriggerPeriod, holder: PeriodRecord) -> bool:
 
 
 def _advise_on_holder(period: TriggerPeriod, holder: PeriodRecord, *, is_match: bool) -> str:
+    if holder.is_period_resolution:
+        undo = (
+            f"fencepost resolve {period.schedule.spec.qualified_name} --period {period.argument} --undo --because TEXT"
+        )
+        return f"only if that resolution is a mistake, remove it with `{undo}`"
     run = holder_run(period.commit, holder)
     if run is None:
         return f"see `fencepost why {period.schedule.spec.qualified_name}`; {_MANUAL}"

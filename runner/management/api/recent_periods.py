@@ -6,6 +6,8 @@ from datetime import date, timedelta
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
+from msgspec import UNSET, UnsetType
+
 from fencepost.models.once import Once
 from fencepost.models.periods import PeriodState, RecentPeriodForm
 from fencepost.runner.checkpoint.apply.once import holders
@@ -17,6 +19,8 @@ from fencepost.runner.checkpoint.tables import coverage, outstanding, period_rec
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
+from fencepost.runner.management.advice.trigger_period import TriggerPeriod
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.periods import run_times
 
 PERIODS: Final = 12
@@ -47,6 +51,8 @@ def recent_periods(commit: Commit, schedule: Schedule, once: Once, now_ms: int) 
     items = [item for key in keys for item in _outstanding_days(commit, schedule, key, due_ms)]
     records = period_records.newest(commit.cache.db, schedule.spec.namespace, once.id, MAX_ROWS)
 
+    past_ms = past_until_ms(coverage.root_of(commit.tables, schedule), now_ms)
+
     forms = []
     for period in periods:
         own_items = [item for item in items if period.includes(item.day)]
@@ -56,12 +62,39 @@ def recent_periods(commit: Commit, schedule: Schedule, once: Once, now_ms: int) 
         if not own_items and (lacks_records or lacks_items):
             continue
         # Lost history alone does not list a period, because it also covers weekends and the time before a schedule.
-        has_runs = any(record.run_id is not None for record in holding.records)
+        has_runs = any(record.run_id is not None or record.is_period_resolution for record in holding.records)
         if own_items or has_runs or any(map(period.includes, due_days)):
-            state, run_id = _state_of(holding, own_items, holders.work_of_occurrence(schedule.spec, period.first))
-            first, last = period.first.isoformat(), period.last.isoformat()
-            forms.append(RecentPeriodForm(id=once.id, per=once.per, first=first, last=last, state=state, run_id=run_id))
+            is_due = period == periods[0] or any(
+                period.includes(day) for at_ms, day in zip(due_ms, due_days, strict=True) if at_ms > past_ms
+            )
+            forms.append(_period_form(schedule, once, period, holding, own_items, is_due=is_due))
     return forms
+
+
+def next_period(commit: Commit, schedule: Schedule, once: Once, now_ms: int) -> RecentPeriodForm | UnsetType:
+    """Return the next period that has an occurrence, which a person can pay or resolve ahead."""
+    first = TriggerPeriod(commit, schedule, once, now_ms).next_period_start()
+    if first is None or schedule.reached_max_runs:
+        return UNSET
+    holding = holders.holding_of(commit, schedule.spec.namespace, once, first)
+    return _period_form(schedule, once, period_dates(once.per, first), holding, (), is_due=True)
+
+
+def _period_form(
+    schedule: Schedule, once: Once, period: Dates, holding: Holding, items: Sequence[_Outstanding], *, is_due: bool
+) -> RecentPeriodForm:
+    """Describe a period. It `is_due` if it is the current one, or its occurrence is still to come."""
+    state, run_id = _state_of(holding, items, holders.work_of_occurrence(schedule.spec, period.first))
+    return RecentPeriodForm(
+        id=once.id,
+        per=once.per,
+        first=period.first.isoformat(),
+        last=period.last.isoformat(),
+        state=state,
+        run_id=run_id,
+        can_trigger=(is_due and holding.state == "free") or UNSET,
+        is_resolved=any(record.is_period_resolution for record in holding.records) or UNSET,
+    )
 
 
 def _last_periods(once: Once, today: date) -> list[Dates]:
@@ -108,7 +141,7 @@ def _state_of(holding: Holding, items: Sequence[_Outstanding], work: str | None)
     works = {work, *(record.work for record in holding.records if record.is_scheduled)} - {None}
     by_result: defaultdict[str, list[PeriodRecord]] = defaultdict(list)
     for holder in holding.holders:
-        if holder.is_scheduled or holder.work in works or holder.result == "outstanding":
+        if holder.is_scheduled or holder.is_period_resolution or holder.work in works or holder.result == "outstanding":
             by_result[holder.result].append(holder)
     if found := by_result["outstanding"]:  # of a schedule that had this `id` before
         return "outstanding", found[0].run_id

@@ -66,10 +66,10 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
 
 def _repeat_change(_db: sqlite3.Connection, *, op: ResolveRange, stored: OpResult, commit: Commit) -> Change:
     """Return the change that gets a key's stored result, with its advice, which is not stored."""
-    return _change_with_advice(commit, op, stored.detail)
+    return change_with_advice(commit, op, stored.detail)
 
 
-def _change_with_advice(commit: Commit, op: ResolveRange, report: Mapping[str, Any]) -> Change:
+def change_with_advice(commit: Commit, op: ResolveRange, report: Mapping[str, Any]) -> Change:
     """Return the change whose response has the warnings and the dependants' backfills for its report."""
     db = commit.tables
     schedule = queries.schedule_named(db, op.namespace, op.name)
@@ -133,7 +133,7 @@ def _read_records(
 
     def build() -> Steps[Read]:
         instants = yield from _times_outside_skips(op, span, root, skips, run_times)
-        cuts = yield from _cuts(span, schedule, root, skips)
+        cuts = yield from locate_cuts(span, schedule, root, skips)
         unplanned_after_ms = _unplanned_after_ms(schedule, span, commit.head.restored_ms)
         complete = replace(op, instants=instants, cuts=cuts, unplanned_after_ms=unplanned_after_ms)
         return Read(partial(finish, op=complete), needs_commit=True)
@@ -198,7 +198,7 @@ def _calendar_times(schedule: Schedule, first_ms: int, last_ms: int, limit: int)
     return times_ms
 
 
-def _cuts(
+def locate_cuts(
     span: ScheduleRange, schedule: Schedule, root: Schedule, skips: Sequence[SkipRange]
 ) -> Steps[tuple[SkipCut, ...]]:
     """Locate the requested times in the first and last skip range. Only those can reach beyond the request."""
@@ -226,4 +226,4 @@ def _change_or_preview(
     report = dry_run(commit, op, principal, check_range).report()
     if is_dry_run:
         return convert(report | _warning_fields(db, op, report), RangePreview)
-    return _change_with_advice(commit, op, report)
+    return change_with_advice(commit, op, report)

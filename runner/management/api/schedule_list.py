@@ -24,7 +24,7 @@ from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.waiting_occurrences import find_waiting
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.permissions import live_schedule, may_read_output
-from fencepost.runner.management.api.recent_periods import recent_periods
+from fencepost.runner.management.api.recent_periods import next_period, recent_periods
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.api.schedule_problems import recovering_among
 from fencepost.runner.management.forms.due_times import past_until_ms
@@ -67,8 +67,10 @@ class ScheduleList:
         if waiting := find_waiting(commit, row):
             forms = (replace(form, awaiting_upstream=waiting) for form in forms)
         if row.spec.once:
-            periods = recent_periods(commit, row, row.spec.once, max(self.wall_ms, commit.head.now_ms))
-            forms = (replace(form, periods=periods) for form in forms)
+            now_ms = max(self.wall_ms, commit.head.now_ms)
+            periods = recent_periods(commit, row, row.spec.once, now_ms)
+            coming = next_period(commit, row, row.spec.once, now_ms)
+            forms = (replace(form, periods=periods, next_period=coming) for form in forms)
         return Page(forms, None)
 
     def scan_page(self, after: FullName, limit: int) -> Sliced[Page]:

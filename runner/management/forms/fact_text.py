@@ -27,7 +27,9 @@ LOSS_REASONS: Final = {
 MAY_OVERLAP: Final = (
     "any subprocesses and remote work that the job started may still be running, and may overlap a retry"
 )
-_RESOLVED_RANGE: Final = "[: {namespace}/{name} {scheduled_for} to {until}, {count} in all]"
+_RESOLVED_RANGE: Final = (
+    "[: {namespace}/{name} {scheduled_for} to {until}, {count} in all][: {namespace}/{name}, period {period}]"
+)
 # Released clients parse the names and identifiers in `why`, so keep their positions.
 _WHY: Final = {
     "acquired": "epoch {epoch}",

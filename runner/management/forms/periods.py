@@ -75,7 +75,9 @@ def _describe_unlaunched(run: Run, stamp: Stamp, form: RunPeriodForm, holding: H
         return
     judged_by = next((each for each in holding.holders if each.run_id == stamp.held_by), None)
     yield _describe_hold(holding, form.label, judged_by)
-    if form.verdict and run.resolution is None and holding.state == "held":
+    if stamp.is_not_needed:
+        yield "the work is not needed, so this skip needs no decision"
+    elif form.verdict and run.resolution is None and holding.state == "held":
         yield _CONSEQUENCES[form.verdict]
     if stamp.force and not holding.blocks(stamp.force):
         yield "this run was forced"
@@ -86,6 +88,8 @@ def _describe_hold(holding: Holding, label: str, holder: PeriodRecord | None = N
     holder = holder or next(iter(holding.holders), None)
     if holder is None:
         return f"{label} is possibly held: {_MAY_HAVE_RUN}"
+    if holder.is_period_resolution:
+        return f"{label} is held, because a person resolved that period"
     if holder.run_id is None:
         return f"{label} is held by an occurrence that a person resolved"
     if holder.role == "decided":

@@ -195,8 +195,46 @@ async def test_a_schedule_lists_what_became_of_each_period():
             r'<table class="rows by-period">.*?</table>', await pages.get("schedules/demo/payout"), re.DOTALL
         )[0]
     rows = re.findall(r"<td>([\d-]+)</td>.*?</svg>([^<]+)", table)
-    assert rows[:2] == [(site.date(8), "Open"), (site.date(7), "Outstanding")]
+    assert rows[:3] == [(site.date(9), "Open"), (site.date(8), "Open"), (site.date(7), "Outstanding")]
     assert rows[-1] == (site.date(0), "Done")
+
+
+async def test_only_the_named_period_of_a_skipped_range_is_closed():
+    site = await varied_periods()
+    await site.printed(f"resolve demo/payout --period {site.date(6)} --done --because transfer")
+    assert [(await site.periods())[day] for day in (5, 6, 7)] == ["outstanding", "done", "outstanding"]
+    await site.printed(f"resolve demo/payout --period {site.date(6)} --undo --because mistake")
+    assert (await site.periods())[6] == "outstanding"
+
+
+async def test_a_missed_occurrence_of_a_resolved_period_needs_nobody():
+    site = await Payout.declared()
+    await site.printed(f"resolve demo/payout --period {site.date(1)} --not-needed --because holiday")
+    site.miss(0, 2)
+    assert await site.periods() == {0: "outstanding", 1: "held", 2: "outstanding"}
+
+
+async def confirm(pages, action, period, **choices):
+    """Submit the dialog of an action on a period, and return the outcome."""
+    dialog = await pages.get(f"act/{action}?schedule=demo/payout&period={period}")
+    fields = dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', dialog))
+    return await (await pages.post(f"act/{action}", because="agreed", **fields, **choices)).text()
+
+
+async def test_the_console_triggers_and_resolves_a_listed_period():
+    site = await varied_periods()
+    async with console((site.voter, site.follower)) as pages:
+        await pages.sign_in()
+        page = await pages.get("schedules/demo/payout")
+        offered = re.findall(r"act/([a-z-]+)\?schedule=demo%2Fpayout&amp;period=([\d-]+)", page)
+        assert [day for action, day in offered if action == "trigger"] == [site.date(9), site.date(8)]
+        assert [day for action, day in offered if action != "trigger"] == [site.date(n) for n in (9, 8, 7, 6, 5, 4, 2)]
+        triggered = await confirm(pages, "trigger", site.date(9))
+        assert f"It replaces the occurrence due {site.date(9)}" in triggered
+        resolved = await confirm(pages, "resolve-period", site.date(8), outcome="done")
+        assert "will be skipped" in resolved
+        assert f"period={site.date(8)}&amp;resolved=true" in await pages.get("schedules/demo/payout")
+    assert (await site.periods())[8] == "done"
 
 
 async def test_a_successful_test_run_does_not_make_its_period_done():

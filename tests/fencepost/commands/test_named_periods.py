@@ -195,3 +195,175 @@ async def test_cluster_version_11_refuses_a_named_period():
     site = await site_with(schedule(**DAILY))
     site.live.version = 11
     assert decoded(await site.send("/v1/trigger", tomorrow(site)))["code"] == "upgrade_pending"
+    resolved = await site.send("/v1/resolve/period", tomorrow(site) | {"outcome": "done"})
+    assert decoded(resolved)["code"] == "upgrade_pending"
+
+
+def resolve(shop, period, outcome="done", name="pay", *, is_refused=False):
+    shop.client.advance("1s")
+    return shop.cli(f"resolve shop/{name} --period {period} --{outcome} --because transfer", is_refused=is_refused)
+
+
+EDITS = {
+    "none": {},
+    "time": {"cron": "0 9 20 * *"},
+    "work": {"params": {"dry_run": {"default": False}}},
+    "id": {"once": {"id": "other", "per": "month"}},
+    "no once": {"once": None},
+}
+
+
+@pytest.mark.parametrize("outcome", ["done", "not-needed"])
+@pytest.mark.parametrize("edit", EDITS)
+def test_the_coming_occurrence_of_a_resolved_period_is_skipped_and_needs_nobody(outcome, edit):
+    shop = OnceShop(**MONTHLY)
+    if edit != "none":
+        shop.edit(params={"dry_run": {"default": True}})
+    assert f"will be skipped: the occurrence due {shop.at(APRIL)}" in resolve(shop, "2021-04", outcome)
+    assert "2021-04 is held by the resolution of" in shop.refused("trigger shop/pay --period 2021-04")
+    shop.edit(**EDITS["work"])
+    shop.edit(**EDITS[edit])
+    delay = 10 if edit == "time" else 0
+    assert (shop.paid_until(MAY + delay), shop.outstanding()) == ([MARCH + delay, MAY + delay], [])
+    assert "done: shop/pay, period 2021-04".replace("done", outcome.replace("-", " ")) in shop.cli("events --limit 500")
+
+
+def test_a_corrected_resolution_holds_through_two_edits_of_once():
+    shop = OnceShop(**MONTHLY)
+    resolve(shop, "2021-04", "not-needed")
+    shop.edit(**EDITS["id"])
+    resolve(shop, "2021-04")
+    shop.edit(once=None)
+    assert (shop.paid_until(MAY), shop.outstanding()) == ([MARCH, MAY], [])
+
+
+def test_a_new_id_adopts_the_resolution_of_a_past_period():
+    shop = OnceShop()
+    shop.cli("disable shop/pay")
+    shop.go_to(4, 0)
+    resolve(shop, "2021-03-01")
+    shop.edit(once={"id": "other", "per": "day"})
+    shop.cli("enable shop/pay")
+    shop.cli(f"backfill shop/pay --from {shop.at(0)} --to {shop.at(1)} --force --because x")
+    assert shop.paid_until(4) == [1, 4]
+
+
+def test_a_resolved_day_does_not_settle_its_month():
+    shop = OnceShop()
+    resolve(shop, "2021-03-01", "not-needed")
+    shop.go_to(0, 12)
+    shop.edit(**MONTHLY)
+    assert (shop.paid_until(MARCH), shop.outstanding()) == ([], [("pay", "period_held")])
+
+
+def test_a_period_that_is_too_far_ahead_or_unresolved_is_refused():
+    shop = OnceShop(**MONTHLY)
+    assert "you can name now is 2021-04" in resolve(shop, "2021-05", is_refused=True)
+    assert "2021-04 is not resolved" in resolve(shop, "2021-04", "undo", is_refused=True)
+    assert "--dry-run is not allowed" in shop.refused("resolve shop/pay --period 2021-04 --done --dry-run")
+    assert shop.paid_until(MAY) == [MARCH, APRIL, MAY]
+
+
+def test_a_period_with_an_unfinished_run_cannot_be_resolved():
+    shop = OnceShop(**MONTHLY)
+    run_id = shop.client.trigger("shop/pay", period="2021-04").run_id
+    with pytest.raises(fencepost.Conflict, match=run_id):
+        shop.client.resolve_period("shop/pay", "done", period="2021-04", because="transfer")
+    assert shop.client.resolve_period("shop/pay", "done", period="2021-03", because="transfer").skips == shop.at(MARCH)
+    assert (shop.paid_until(MAY), shop.outstanding()) == ([APRIL, MAY], [])
+
+
+@pytest.mark.parametrize("is_manual", [False, True])
+def test_a_failure_is_closed_with_its_period_and_returns_after_an_undo(is_manual):
+    shop = OnceShop()
+    shop.add_dependant(required=False)
+    shop.failing.add("pay")
+    if is_manual:
+        trigger(shop, "2021-03-01")
+    shop.go_to(0, 12)
+    before = shop.outstanding()
+    (failed,) = shop.client.runs(state="Failed")
+    assert failed.run_id in resolve(shop, "2021-03-01")
+    assert "--succeeded" in shop.refused(f"rerun {failed.run_id}")
+    assert shop.outstanding() == [("report", "upstream_settled")] * is_manual
+    resolve(shop, "2021-03-01", "undo")
+    assert shop.outstanding()[0] == before[0]
+    shop.cli(f"rerun {failed.run_id}")
+    assert shop.paid_until(1) == [0, 1]
+
+
+def test_the_dependants_of_a_resolved_failure_are_offered_their_backfill():
+    shop = OnceShop()
+    shop.add_dependant()
+    shop.failing.add("pay")
+    shop.go_to(0, 12)
+    assert shop.paste(resolve(shop, "2021-03-01")) == ["backfill"]
+    assert (shop.paid_until(1, "report"), shop.done["pay"], shop.outstanding()) == ([0, 1], [1], [])
+
+
+@pytest.mark.parametrize(
+    ("outcome", "is_paused", "items"),
+    [
+        ("done", False, [("report", "upstream_settled")]),
+        ("done", True, [("report", "upstream_settled")]),
+        ("not-needed", False, []),
+    ],
+)
+def test_the_dependants_of_a_coming_occurrence_are_outstanding_if_it_is_done(outcome, is_paused, items):
+    shop = OnceShop()
+    shop.add_dependant(required=False)
+    resolve(shop, "2021-03-01", outcome)
+    if is_paused:
+        shop.cli("disable shop/pay")
+    assert (shop.paid_until(0), shop.outstanding()) == ([], items)
+
+
+def test_a_dependant_can_be_resolved_ahead():
+    shop = OnceShop()
+    shop.add_dependant(once={"id": "report", "per": "day"})
+    resolve(shop, "2021-03-01", name="report")
+    resolve(shop, "2021-03-02", name="report")
+    shop.failing.add("pay")
+    assert (shop.paid_until(2, "report"), [name for name, _ in shop.outstanding()]) == ([2], ["pay"])
+
+
+@pytest.mark.parametrize(("day", "retention"), [(1, "400d"), (MARCH + 1, "400d"), (MARCH + 15, "1d")])
+def test_an_undo_leaves_the_period_due_or_outstanding(day, retention):
+    shop = OnceShop(**MONTHLY, retention=retention)
+    resolve(shop, "2021-03")
+    shop.go_to(day, 0)
+    resolve(shop, "2021-03", "undo")
+    assert len(shop.outstanding()) == (day > MARCH)
+    shop.paste(shop.cli("runs --outstanding"))
+    assert (shop.paid_until(APRIL), shop.outstanding()) == ([MARCH, APRIL], [])
+
+
+def test_an_undo_keeps_the_other_holds_of_its_period():
+    shop = OnceShop()
+    trigger(shop, "2021-03-01")
+    shop.failing.add("pay")
+    shop.go_to(1, 12)
+    (failed,) = shop.client.runs(state="Failed")
+    shop.cli(f"resolve {failed.run_id} --done --because cheque")
+    for period in ("2021-03-01", "2021-03-02"):
+        resolve(shop, period)
+        resolve(shop, period, "undo")
+    assert "is resolved as done" in shop.refused("trigger shop/pay --period 2021-03-02")
+    assert (shop.paid_until(2), shop.outstanding()) == ([0, 2], [])
+
+
+async def test_a_repeated_resolution_gets_its_stored_result():
+    site = await site_with(schedule(**DAILY))
+    body, key = tomorrow(site) | {"outcome": "done"}, site.key()
+    first, second = [
+        decoded(await site.voter.ask("POST", "/v1/resolve/period", body, key=key, because="x")) for _ in range(2)
+    ]
+    assert first["skips"]
+    assert second == first | {"again": True}
+
+
+async def test_a_resolution_that_is_committed_after_an_edit_is_refused():
+    site = await site_with(schedule(**DAILY))
+    op = await operation_for(site, "/v1/resolve/period", tomorrow(site) | {"outcome": "done"})
+    await site.apply(schedule(**MONTHLY))
+    assert site.live.commit(op).reason == "stale_plan"

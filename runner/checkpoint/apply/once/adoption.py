@@ -10,6 +10,7 @@ from datetime import date
 from typing import Final
 
 from msgspec import json
+from msgspec.structs import replace
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once import holders, recording, retention
@@ -19,7 +20,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates
@@ -65,6 +66,9 @@ def adopt(commit: Commit, sources: Sequence[Source]) -> None:
             unread += _adopt_runs(commit, source, once, limit)
             unread += _adopt_skips(commit, source, once, limit)
         _record_unread(commit, source, once, unread)
+        for resolution in period_records.resolutions_of(commit.cache.db, source.schedule_id):
+            if resolution.once_id != once.id:
+                period_records.put(commit.cache.db, replace(resolution, once_id=once.id))
 
 
 def _share(budget: int, schedules: int) -> int:

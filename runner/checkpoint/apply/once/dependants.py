@@ -42,7 +42,7 @@ def follow_settled_skips(commit: Commit) -> None:
         assert stamp is not None, "it was settled for its period"
         if run.scheduled_for_ms is None:
             continue
-        if stamp.verdict == "settled" or is_done(run):
+        if (stamp.verdict == "settled" and not stamp.is_not_needed) or is_done(run):
             _follow(commit, commit.cache.schedule_of(run), _Settled(run.scheduled_for_ms, stamp.period))
         else:
             _wait_again(commit, run, run.scheduled_for_ms)

@@ -68,7 +68,7 @@ def put_records(commit: Commit, run: Run, stamp: Stamp, role: Role | None) -> Ru
         run = replace(run, retained_from_ms=commit.now_ms)  # it was kept only while it waited for its holder
     stamp = replace(stamp, role=role)
     if role in {None, "launched"}:
-        stamp = replace(stamp, verdict=None, held_by=None, is_final=False)
+        stamp = replace(stamp, verdict=None, held_by=None, is_final=False, is_not_needed=False)
     if role is not None:
         insert_records(commit, run, stamp, role)
     return rules.with_stamp(run, stamp)
@@ -163,7 +163,7 @@ def record_resolution(commit: Commit, schedule: Schedule, record: Run | SkipRang
 def _record_range_resolution(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
     """Replace the holds of the range that `skip` was part of. They may be under a former `id`."""
     found = period_records.of_ranges(commit.cache.db, schedule.schedule_id, skip.first_ms, skip.last_ms)
-    former = [each for each in found if each.role == "decided"]
+    former = [each for each in found if each.role == "decided" and not each.is_period_resolution]
     period_records.delete(commit.cache.db, former)
     for hold in former:
         dates = Dates(date.fromisoformat(hold.first_day), date.fromisoformat(hold.last_day))

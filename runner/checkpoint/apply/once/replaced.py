@@ -37,6 +37,8 @@ def replaced_after_edit(commit: Commit, stored: Schedule, spec: ScheduleSpec) ->
             was_own_work = replaces_ms is not None and commit.has(Feature.ONCE_ACROSS_EDITS)
             if was_own_work or work == holders.work_of_occurrence(former, day):
                 found.append(Replaced(once, day))
+        records = period_records.within(commit.cache.db, stored.spec.namespace, once.id, dates)
+        found += [Replaced(once, date.fromisoformat(each.last_day)) for each in records if each.is_period_resolution]
     by_period: dict[Dates, Replaced] = {}
     for each in found:
         if today - _ANY_ZONE <= each.period.last:

@@ -82,7 +82,7 @@ def judge_skips(commit: Commit) -> None:
 
 
 def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: ChangedPeriod) -> None:
-    """Turn the single skips of a period whose work has succeeded into Skipped runs, which can store that.
+    """Turn the single skips of a period whose work has succeeded, or that is resolved, into Skipped runs, which can store that.
 
     For example, today's occurrence was missed, and a person has triggered the schedule instead.
     """
@@ -93,7 +93,8 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
     holding = holders.holding_of(commit, schedule.spec.namespace, once, day)
     if all(record.work is None for record in holding.records):
         return  # which spares an adoption the hashing
-    holder = holding.judge(holders.work_of_occurrence(schedule.spec, day)).success
+    judgement = holding.judge_skip(holders.work_of_occurrence(schedule.spec, day), once.per, day)
+    holder = judgement.success or judgement.resolution
     if holder is None:
         return
     if holder.is_scheduled and not schedule.has_kept_work:
@@ -136,13 +137,20 @@ def _judge(commit: Commit, run: Run) -> None:
     holding = holders.holding_for(commit, run.namespace, stamp).without(run)
     if stamp.verdict is None and _is_second_occurrence(commit, run, holding):
         stamp = replace(stamp, is_second=True)
-    judgement = holding.judge(holders.work_of_run(commit, run, stamp))
+    judgement = holding.judge_skip(
+        holders.work_of_run(commit, run, stamp), (stamp.created_under or stamp.once).per, stamp.day
+    )
     has_succeeded = judgement.success is not None
-    # Released rules decide about a run that was skipped for another reason, until its work has succeeded.
-    if stamp.is_final or not (has_succeeded or run.reason in _OWN_REASONS):
+    # Released rules decide about a run that was skipped for another reason, until its work has succeeded or its period is
+    # resolved. If that resolution is removed, the run is judged once more.
+    is_judged = has_succeeded or judgement.resolution is not None or stamp.verdict is not None
+    if stamp.is_final or not (is_judged or run.reason in _OWN_REASONS):
         return
+    is_not_needed = judgement.resolution is not None and judgement.resolution.result != "resolved_done"
     held_by = None if judgement.holder is None else judgement.holder.run_id
-    judged = replace(stamp, verdict=judgement.verdict, held_by=held_by, is_final=has_succeeded)
+    judged = replace(
+        stamp, verdict=judgement.verdict, held_by=held_by, is_final=has_succeeded, is_not_needed=is_not_needed
+    )
     if judged.is_uncounted and _replaces_occurrence(judgement, holding, run):
         _count_toward_max_runs(commit, run)
         judged = replace(judged, is_uncounted=False)

@@ -1,4 +1,4 @@
-"""Resolutions: of one run, of a batch of runs, and of a schedule's occurrences that have no run."""
+"""Resolutions: of one run, of a batch of runs, of a named period, and of a schedule's occurrences that have no run."""
 
 import sqlite3
 from functools import partial
@@ -9,12 +9,21 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.bulk import RESOLVE_BATCH, ResolveBatchBody
-from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE, Decision, RangePreview, ResolveBody, ResolveRangeBody
+from fencepost.models.resolutions import (
+    RESOLVE,
+    RESOLVE_PERIOD,
+    RESOLVE_RANGE,
+    Decision,
+    RangePreview,
+    ResolveBody,
+    ResolvePeriodBody,
+    ResolveRangeBody,
+)
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.dependant_backfills import backfills_after_run, response_fields
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.api import resolve_range
+from fencepost.runner.management.api import resolve_period, resolve_range
 from fencepost.runner.management.api.batches import submit_batch
 from fencepost.runner.management.api.parameters import BECAUSE, bad_request, body_without_query, namespaced_body
 from fencepost.runner.management.api.permissions import require_visible_runs
@@ -62,6 +71,13 @@ def post_resolve_batch(request: Request) -> ParsedRequest:
     _require_reason(request)
     ops = [resolve_op(request.principal, run_id, body.outcome, is_bulk=True) for run_id in body.run_ids]
     return OwnerRequest(partial(submit_batch, request=request, items=ops, schedule=body.schedule), is_change=True)
+
+
+@router.post(RESOLVE_PERIOD)
+def post_resolve_period(request: Request) -> ParsedRequest:
+    body = namespaced_body(request, ResolvePeriodBody)
+    _require_reason(request)
+    return resolve_period.parse(body, request.principal)
 
 
 @router.post(RESOLVE_RANGE, preview=RangePreview)

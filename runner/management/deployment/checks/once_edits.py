@@ -80,7 +80,8 @@ class OnceEdit:
         """Return what the skip of an occurrence on this date would need; None if `once` does not apply to it."""
         if (once := self.once_on(day)) is None:
             return None
-        return self.holding(once, day).judge(work_of_occurrence(replace(self.spec, once=once), day)).verdict
+        work = work_of_occurrence(replace(self.spec, once=once), day)
+        return self.holding(once, day).judge_skip(work, once.per, day).verdict
 
     def is_done(self, day: date) -> bool:
         """Return whether an occurrence on this date would be skipped, and would need nobody."""
