@@ -3490,6 +3490,65 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/resolve/period:
+    post:
+      operationId: resolve_period
+      summary: Resolve a whole period of a schedule's `once`
+      description: Returns 409 while a run of the period is unfinished, and 422 if the schedule has no such period.
+        Returns 403 for a namespace outside the credential's scope.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/required_because'
+      - $ref: '#/components/parameters/key_of_change'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ResolvePeriodBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/PeriodResolved'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/resolve/range:
     post:
       operationId: resolve_range
@@ -7016,6 +7075,11 @@ components:
           type:
           - boolean
           - 'null'
+        period:
+          description: the period of `once` that a resolution names.
+          type:
+          - string
+          - 'null'
         stop_cause:
           description: 'what cut the work short: `timeout`, `shutdown`, `kill`, `hook` or `background`.'
           type:
@@ -8607,6 +8671,55 @@ components:
           type: array
           items:
             type: string
+    PeriodResolved:
+      description: The period whose resolution was stored or removed. `changed` includes its scheduled runs, with
+        their states.
+      type: object
+      required:
+      - again
+      - changed
+      - left
+      - commands
+      - actions
+      - period
+      - manual_runs
+      properties:
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+        changed:
+          type: array
+          items:
+            $ref: '#/components/schemas/OccurrencesForm'
+        left:
+          type: array
+          items:
+            $ref: '#/components/schemas/OccurrencesForm'
+        commands:
+          description: the backfills that run the dependants of work that is done.
+          type: array
+          items:
+            type: string
+        actions:
+          description: '`commands` as fields, each with its caution.'
+          type: array
+          items:
+            $ref: '#/components/schemas/ActionForm'
+        warnings:
+          description: that work which is done does not count toward `max_runs`; omitted if there are none.
+          type: array
+          items:
+            type: string
+        period:
+          type: string
+        manual_runs:
+          description: the period's manual runs whose resolution was stored or removed.
+          type: array
+          items:
+            type: string
+        skips:
+          description: the time of its coming occurrence, which will be skipped; omitted if there is none.
+          type: string
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -9205,6 +9318,12 @@ components:
           type:
           - string
           - 'null'
+        can_trigger:
+          description: present if nothing holds it, and a trigger can name it.
+          type: boolean
+        is_resolved:
+          description: present if a person has resolved the whole period.
+          type: boolean
     RedeliverBody:
       description: 'Body of POST /v1/redeliver: one run, or an endpoint''s failed and missed deliveries since a
         given time.'
@@ -9602,6 +9721,31 @@ components:
           minLength: 1
         outcome:
           description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.'
+          enum:
+          - done
+          - not_needed
+          - undo
+    ResolvePeriodBody:
+      description: Body of POST /v1/resolve/period, which requires the parameter `because`.
+      type: object
+      required:
+      - namespace
+      - name
+      - period
+      - outcome
+      additionalProperties: false
+      properties:
+        namespace:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        name:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        period:
+          description: a period of the schedule's `once`, such as `2027-05`.
+          type: string
+        outcome:
+          description: as for a single run.
           enum:
           - done
           - not_needed
@@ -10686,6 +10830,9 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/RecentPeriodForm'
+        next_period:
+          description: 'present beside `periods` if a later period has an occurrence: the first such period.'
+          $ref: '#/components/schemas/RecentPeriodForm'
         planned_until:
           description: 'watermark: every occurrence up to this time was recorded as a run or a skip.'
           type: string

@@ -282,6 +282,11 @@ async def resolved_instalment() -> Rig:
         offer = await at.ask(200, "POST /v1/backfill", backfill | {"dry_run": True}, key=site.key())
         await at.ask(200, "POST /v1/resolve/range?because=paid", span | {"outcome": "done"}, key=site.key())
         await at.ask(409, "POST /v1/backfill", backfill | {"mark": offer["mark"]}, key=site.key())
+        await site.apply(schedule("rent", cron="0 9 * * *", once={"id": "rent", "per": "day"}, max_runs=3))
+        minute = 24 * 60 + (9 * 3_600_000 - site.start_ms % 86_400_000) // 60_000
+        site.skip(minute, minute, name="rent")
+        period = {"namespace": "demo", "name": "rent", "period": site.at(minute)[:10], "outcome": "done"}
+        await at.ask(200, "POST /v1/resolve/period?because=paid", period, key=site.key())
     return at
 
 

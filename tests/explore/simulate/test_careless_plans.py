@@ -40,6 +40,18 @@ def test_an_occurrence_that_queues_behind_a_test_is_stopped_at_its_permit():
     assert counts_of(plan)["due periods: outstanding"] == 1
 
 
+def test_named_periods_are_paid_once():
+    plan = daily(
+        (12, "trigger_period", "payment", None), (36, "resolve_period", "payment", None, True), traits=["has_receipt"]
+    )
+    counts = counts_of(plan)
+    assert (counts["named periods triggered"], counts["due periods: closed"]) == (1, 1)
+
+
+def test_an_early_payment_that_a_restore_lost_is_not_repeated_once_it_is_recorded():
+    assert counts_of(daily((12, "lose_early_payment")))["lost payments recorded"] == 1
+
+
 def test_a_test_does_not_settle_its_day():
     assert counts_of(daily((7, "trigger", "payment", True)))["due periods: outstanding"] == 1
 

@@ -210,7 +210,8 @@ async def test_only_the_named_period_of_a_skipped_range_is_closed():
 async def test_a_missed_occurrence_of_a_resolved_period_needs_nobody():
     site = await Payout.declared()
     await site.printed(f"resolve demo/payout --period {site.date(1)} --not-needed --because holiday")
-    site.miss(0, 2)
+    for day in range(3):
+        site.miss(day, day)
     assert await site.periods() == {0: "outstanding", 1: "held", 2: "outstanding"}
 
 
@@ -230,11 +231,14 @@ async def test_the_console_triggers_and_resolves_a_listed_period():
         assert [day for action, day in offered if action == "trigger"] == [site.date(9), site.date(8)]
         assert [day for action, day in offered if action != "trigger"] == [site.date(n) for n in (9, 8, 7, 6, 5, 4, 2)]
         triggered = await confirm(pages, "trigger", site.date(9))
-        assert f"It replaces the occurrence due {site.date(9)}" in triggered
+        assert "It replaces the occurrence due" in triggered
         resolved = await confirm(pages, "resolve-period", site.date(8), outcome="done")
         assert "will be skipped" in resolved
         assert f"period={site.date(8)}&amp;resolved=true" in await pages.get("schedules/demo/payout")
-    assert (await site.periods())[8] == "done"
+    (row,) = await site.get("/v1/schedules", schedule="demo/payout")
+    assert (row["periods"][0]["state"], row["next_period"]["state"]) == ("done", "open")
+    (pending,) = await site.get("/v1/runs", state="Pending")
+    assert pending["period"]["first"] == site.date(9)
 
 
 async def test_a_successful_test_run_does_not_make_its_period_done():

@@ -121,6 +121,7 @@ async def test_resolve_takes_one_run_or_range_with_a_reason_and_forbids_inferrin
             "done",
             "not_needed",
             "undo",
+            "period",
             "from",
             "to",
             "because",

@@ -115,6 +115,8 @@ class Bank:
         self.guarded, self.required, self.tests = set(), set(), set()
         self.triggers, self.forced, self.made_up = {}, set(), set()
         self._launches, self._dues, self._closed = [], [], []
+        self._named = {}  # by run ID, the `per` and a date of the period that its trigger named
+        self._resolved = []  # the account, `per` and dates of each resolved period, and whether it is done
         self._history = []  # each deployment's time and terms
         self._work_since_s = 0  # since when the names, arguments and `once` have been the same
         self._live = {}  # by account that is not deleted, the time up to which its dues are known
@@ -142,6 +144,7 @@ class Bank:
     def launched(self, name, launch):
         """Check the first launch of a run against the other runs of its period."""
         per = self._per_by_name[name]
+        self._check_not_resolved(launch, per)
         earlier = [each for each in self._launches if each.account == launch.account]
         if own := [each for each in earlier if each.run_id == launch.run_id]:
             self.counts["reruns"] += 1
@@ -165,6 +168,29 @@ class Bank:
             if period_of(former_per, launch.day) == period:
                 self._report(f"a replaced occurrence ran after `once` was removed: {launch.account} for {launch.day}")
         self._launches.append(launch)
+
+    def named(self, run_id, per, day):
+        """Record the period that a trigger has named."""
+        self._named[run_id] = (per, day)
+        self.counts["named periods triggered"] += 1
+
+    def resolved_period(self, account, per, days, *, is_done):
+        self._resolved.append((account, per, days, is_done))
+        self.counts["named periods resolved"] += 1
+
+    def _check_not_resolved(self, launch, per):
+        """No run launches in a resolved period, and after `done` not even the rerun of its holder."""
+        is_rerun = self.has_launched(launch.run_id)
+        for account, resolved_per, days, is_done in self._resolved:
+            is_same_period = (account, resolved_per) == (launch.account, per) and launch.day in days
+            if is_same_period and (is_done or not is_rerun) and launch.run_id not in self.forced:
+                self._report(f"a resolved period was paid: {launch.account} for {launch.day}")
+
+    def _check_named_dates(self):
+        for launch in (each for each in self._launches if each.run_id in self._named):
+            per, day = self._named[launch.run_id]
+            if period_of(per, launch.day) != period_of(per, day):
+                self._report(f"a run for the {per} of {day} received {launch.day}")
 
     def _check_not_closed(self, launch, per):
         for item, days, is_done in self._closed:
@@ -312,6 +338,8 @@ class Bank:
 
     def _days_of(self, item):
         """Return the local dates of an item's occurrences."""
+        if item.run_id in self._named:
+            return {each.day for each in self._launches if each.run_id == item.run_id} or {self._named[item.run_id][1]}
         dues = [] if item.is_manual else [each for each in self._dues if each.account == item.account]
         occurrences = [each for each in dues if not each.is_omitted and item.first <= each.local <= item.last]
         # An omitted time moves by a second if the new trigger has it too.
@@ -329,6 +357,8 @@ class Bank:
         self._advance()
         listed = [(item, self._days_of(item)) for item in outstanding]
         closed = [(item, days) for item, days, _ in self._closed]
+        closed += [(Item(account, None, None, None, is_manual=False), days) for account, _, days, _ in self._resolved]
+        self._check_named_dates()
         for due in (each for each in self._dues if each.account in self.required):
             if self._is_paid(due):
                 result = "paid"

@@ -39,6 +39,7 @@ _FAILURE_MADE_UP_FOR = (("make_up",), ("read_advice",), ("paste",), ("end_next",
 
 def draw_careless(seed):
     random = Random(f"{seed} careless")
+    naming = Random(f"{seed} named periods")
     shape = {key: random.random() < odds for key, odds in SHAPE_ODDS.items()}
     shape["relies_on_default"] = seed % 2 == 1
     rhythm, per = random.choice(CALENDARS)
@@ -54,6 +55,8 @@ def draw_careless(seed):
             steps += [(hour, *step) for step in _draw_steps(random, rhythm)]
         if seed % 4 == 3:
             steps += [(hour, *step) for step in _FAILURE_MADE_UP_FOR]
+        if seed % 8 in {0, 1}:
+            steps.append((hour, *_draw_named_period(naming, rhythm)))
         if random.random() < 0.15:
             hours = random.randint(1, 3 * PERIOD_HOURS[rhythm] // 2)
             steps.append((hour, "outage", hours))
@@ -63,6 +66,17 @@ def draw_careless(seed):
             steps.append((hour, "lose_history", hours))
             hour += hours
     return careless_plan(steps, seed)
+
+
+def _draw_named_period(random, rhythm):
+    account = random.choice(_ACCOUNTS)
+    days_ago = random.choice((None, None, 0, random.randint(1, PERIOD_HOURS[rhythm] // 12)))
+    choices = (
+        ("trigger_period", account, days_ago),
+        ("resolve_period", account, days_ago, random.random() < 0.7),
+        ("lose_early_payment",),
+    )
+    return random.choices(choices, (3, 3, 1))[0]
 
 
 def _draw_times(random, how_many):

@@ -9,6 +9,7 @@ from itertools import count
 
 from tests.explore.simulate.careless.bank import Bank, Item, Terms
 from tests.explore.simulate.careless.command_line import CommandLineScenario
+from tests.explore.simulate.careless.named_periods import NamedPeriods
 from tests.explore.simulate.careless.plans import HOUR_S, PERIOD_HOURS, STEP_S
 from tests.explore.simulate.careless.project import Release, account_of
 from tests.explore.simulate.careless.timetable import Timetable
@@ -26,7 +27,7 @@ def _item_of(row):
     return Item(account_of(row["schedule"]), row["run_id"], *times, is_manual=not row["scheduled_for"])
 
 
-class CarelessScenario(CommandLineScenario):
+class CarelessScenario(NamedPeriods, CommandLineScenario):
     def _create_oracle(self):
         return Bank(self._now, self.report)
 
