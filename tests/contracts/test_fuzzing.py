@@ -48,6 +48,7 @@ NOT_DONE = (
     *("/v1/redeliver", "/v1/voters/replace", "/v1/join"),  # of a delivery, of a new disk, and of an invitation
     "/v1/retry-now",  # no attempt fails, so no run waits for a retry; test_management_responses.py checks a success
     "/v1/resolve",  # the run is not left unsuccessful for long
+    "/v1/resolve/period",  # no schedule has `once`; test_management_responses.py checks a success
     "/v1/freeze",  # all else would be refused after it
     "/v1/clock/rewind",  # cluster time is not ahead; test_management_responses.py checks a success
 )

@@ -37,7 +37,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, nearby_runs, period_records, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
+from fencepost.runner.local_dates import Dates, add_days, period_dates, times_in_any_zone
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +104,8 @@ def check_period(commit: Commit, op: ResolvePeriod) -> PeriodSelection | OpResul
     once = schedule.spec.once
     if not once or op.schedule_revision != schedule.definition_revision:
         return OpResult("refused", "stale_plan")
+    if add_days(op.day, 0) != op.day:
+        return OpResult("refused", "out_of_range")
     dates = period_dates(once.per, op.day)
     records = holders.holding_of(commit, op.namespace, once, op.day).records
     runs = _runs_of_period(commit, schedule, dates, [each.run_id for each in records if each.run_id is not None])

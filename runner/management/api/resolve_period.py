@@ -53,6 +53,7 @@ def _read_records(
     schedule = queries.schedule_named(db, op.namespace, op.name)
     if schedule is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)
+    dry_run(commit, op, principal, lambda *_: None)  # the caller's scope and the cluster version come first
     period = read_period(commit, schedule, text)
     if op.outcome != UNDO:  # an edit of the calendar must not keep a resolution from being removed
         check_not_too_far(period)

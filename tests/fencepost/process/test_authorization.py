@@ -63,6 +63,7 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/redeliver": {"run_id": "RUN"},
     "/v1/resolve": {"run_id": "RUN", "outcome": "done"},
     "/v1/resolve/batch": {"run_ids": ["RUN"], "outcome": "done"},
+    "/v1/resolve/period": {"namespace": "NS", "name": "tick", "period": "2026-01", "outcome": "done"},
     "/v1/resolve/range": {
         "namespace": "NS",
         "name": "tick",

@@ -1,11 +1,13 @@
 """Every transition is recorded with its actor, states, reason and evidence."""
 
 from collections.abc import Callable
+from datetime import date
 from typing import get_args
 
 import pytest
 from msgspec.structs import replace
 
+from fencepost.models.once import Once
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import idempotency, machine
 from fencepost.runner.checkpoint.ops.credential_ops import (
@@ -35,7 +37,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     SetDrained,
     SetFrozen,
 )
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolvePeriod, ResolveRange
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -127,6 +129,9 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
     (row,) = attestable.of_incarnation(driver.db, "w2", "b", 9)
     schedule = queries.schedule_named(driver.db, *other)
     assert schedule is not None
+    assert driver.apply(spec("rent", schedule_id="s6", once=Once("rent", "day"))).kind == "done"
+    rent = queries.schedule_named(driver.db, "demo", "rent")
+    assert rent is not None
     changes: tuple[Callable[[Operation], ops.Change], ...] = (
         lambda by: Redeliver(by, (failed,)),
         lambda by: AttestOp(by, one, 1, *words, driver.attempt(one).revision),
@@ -134,6 +139,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: AttestHostOp(by, "web-1", *words, (AttestedRow(on_host.run_id, 1, on_host.revision),)),
         lambda by: Resolve(by, one, "not_needed"),
         lambda by: ResolveRange(by, *other, "done", 700, 700, schedule.definition_revision, (700,)),
+        lambda by: ResolvePeriod(by, "demo", "rent", "done", 0, 0, rent.definition_revision, day=date(1970, 1, 1)),
         lambda by: Rerun(by, one),
         lambda by: RetryNow(by, retried),
         lambda by: replace(submission(driver, delay_ms=1), operation=by),

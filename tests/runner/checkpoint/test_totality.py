@@ -34,7 +34,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     RetryNow,
     SetFrozen,
 )
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolvePeriod, ResolveRange, SkipCut
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -306,6 +306,10 @@ def _resolve(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.O
     times = sorted(draw(st.lists(INTS, min_size=2, max_size=4)))
     cuts = tuple(draw(st.lists(st.builds(SkipCut, *[INTS] * 7), max_size=1)))
     span = (times[0], times[-1], schedule.definition_revision, tuple(times[1:-1]), cuts, schedule.watermark_ms)
+    if draw(st.booleans()):
+        coming_ms, passed_ms, replaces_ms = (draw(st.none() | INTS) for _ in range(3))
+        times_ms = {"coming_ms": coming_ms, "passed_ms": passed_ms, "replaces_ms": replaces_ms}
+        return ResolvePeriod(operation, "demo", name, outcome, *span, day=draw(st.dates()), **times_ms)
     return ResolveRange(operation, "demo", name, outcome, *span)
 
 

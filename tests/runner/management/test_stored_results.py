@@ -25,6 +25,7 @@ STATEMENT = {"attester": "Rita", "statement": "The host is off", "evidence": "ti
 JOB = {"namespace": "demo", "id": "j1"}
 NEW_JOB = {"namespace": "demo", "id": "j2", "call": {"task": "admin.wipe"}}
 ENDPOINT = {"namespace": "demo", "name": "orders"}
+RENT = {"namespace": "demo", "name": "rent"}
 GROUP_ATTESTATIONS = {"/v1/attest/host", "/v1/attest/incarnation"}
 
 
@@ -53,6 +54,7 @@ def bodies(run_id):
         "/v1/redeliver": run,
         "/v1/resolve": run | {"outcome": "done"},
         "/v1/resolve/range": span | {"outcome": "done"},
+        "/v1/resolve/period": RENT | {"period": START[:4], "outcome": "done"},
         "/v1/cancel/batch": runs | {"jobs": [JOB]},
         "/v1/rerun/batch": runs | {"force": True},
         "/v1/retry-now/batch": runs,
@@ -83,6 +85,9 @@ class Site:
         run_id = (await self.do("/v1/trigger", NAME))["run_id"]
         if path in {"/v1/rerun/batch", "/v1/resolve/batch"}:
             await self.do("/v1/cancel", {"run_id": run_id})
+        elif path == "/v1/resolve/period":
+            yearly = {"cron": "0 9 1 6 *", "once": {"id": "rent", "per": "year"}, "command": {"argv": ["pay"]}}
+            await self.do("/v1/apply", {"schedules": [RENT | yearly]})
         elif path == "/v1/retry-now/batch":
             self._fail_first_attempt(run_id)
         elif path == "/v1/attest/restored/batch":

@@ -119,8 +119,17 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         "/v1/retry-now",
         "/v1/retry-now/batch",
         "/v1/resolve/batch",
+        "/v1/resolve/period",
     }
     assert routes == changes_of("", "").keys() | others
+
+
+async def test_a_period_of_a_forbidden_target_cannot_be_resolved(api):
+    yearly = {"cron": "0 9 1 6 *", "once": {"id": "wipe", "per": "year"}}
+    await api.done("/v1/apply", {"schedules": [named("wipe", **yearly, **FORBIDDEN["task"])]})
+    body = named("wipe", period=START[:4], outcome="done")
+    assert await api.violation("/v1/resolve/period", body)
+    await api.done("/v1/resolve/period", body)
 
 
 async def test_every_change_works_within_the_scope(api):
