@@ -50,7 +50,7 @@ _WINNERS: Final = """
     FROM runs INDEXED BY"""
 # The last query covers a task's other schedules, but a backlog can fill its results with Pending runs.
 _SUCCESSES: Final = (
-    f"{_WINNERS} runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = :key AND state = 'Succeeded' ORDER BY ended_ms DESC",
+    f"{_WINNERS} job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK} = :key AND state = 'Succeeded' ORDER BY ended_ms DESC",
     f"{_WINNERS} runs_of_schedule WHERE schedule_id = :schedule_id AND state = 'Succeeded' ORDER BY run_id DESC",
     f"{_WINNERS} runs_of_task WHERE namespace = :namespace AND {RUN_TASK} = :work ORDER BY run_id DESC",
 )

@@ -75,7 +75,7 @@ _NEXT_RESCHEDULED: Final = (
     " ORDER BY namespace LIMIT 1"
 )
 _TASK_OF_JOB: Final = f"IIF({JOB_RUN}, {RUN_TASK}, NULL)"
-_JOBS: Final = f"runs INDEXED BY runs_of_job_task WHERE {JOB_RUN}"
+_JOBS: Final = f"runs INDEXED BY job_runs_by_task WHERE {JOB_RUN}"
 _JOBS_IN_STATE: Final = f"{_JOBS} AND {JOB_TASK} = :task AND state = +:state"
 _PRUNED_UNTIL: Final = (
     "SELECT pruned_before_ms FROM schedules INDEXED BY schedules_pruned_by_time"

@@ -27,7 +27,7 @@ _COUNT_LASTING: Final = (
     f" AND (state = 'Pending' OR last_error_ms - first_error_ms >= {FAILING_FOR_MS}) LIMIT {MIN_FAILING_JOBS})"
 )
 _LAST_SUCCESS: Final = (
-    f"SELECT ended_ms FROM runs INDEXED BY runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
+    f"SELECT ended_ms FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
     " AND state = 'Succeeded' AND ended_ms <= ? ORDER BY ended_ms DESC LIMIT 1"
 )
 

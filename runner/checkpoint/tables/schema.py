@@ -488,8 +488,8 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_failed_jobs ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule, resolution) WHERE {FAILED_JOB}",
     f"CREATE INDEX runs_of_task ON runs (namespace, {RUN_TASK}, run_id) WHERE {RUN_TASK} IS NOT NULL",
     f"CREATE INDEX runs_rescheduled ON runs (namespace, triggered_ms) WHERE {RESCHEDULED}",
-    # Its last four columns make it a covering index.
-    f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms, namespace, endpoint, needs, schedule) WHERE {JOB_RUN}",
+    # Unfinished runs are in order of time. The last four columns make it a covering index.
+    f"CREATE INDEX job_runs_by_task ON runs ({JOB_TASK}, state, ended_ms, run_id, namespace, endpoint, needs, schedule) WHERE {JOB_RUN}",
     f"CREATE INDEX runs_resolved_jobs ON runs ({JOB_TASK}, state, ended_ms) WHERE {RESOLVED} AND {JOB_RUN}",
     f"CREATE INDEX runs_abandoned_jobs ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
     f"CREATE INDEX runs_by_first_error ON runs ({RETRY_GROUP}, first_error_ms) WHERE {RETRYING}",

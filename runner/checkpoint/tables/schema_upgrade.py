@@ -13,6 +13,7 @@ RETIRED_INDEXES: Final = (
     "runs_abandoned",
     "runs_beside",
     "runs_failed",
+    "runs_of_job_task",
     "runs_of_target",
     "runs_waiting",
     "schedules_by_target",

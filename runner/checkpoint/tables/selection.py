@@ -323,7 +323,7 @@ def _job_scans(selection: Selection, scopes: Sequence[Mapping[str, object]], *, 
             source, scope = "runs INDEXED BY runs_of_namespace", "runs.namespace = :namespace"
         else:
             source, scope = (
-                "runs INDEXED BY runs_of_job_task",
+                "runs INDEXED BY job_runs_by_task",
                 f"{JOB_RUN} AND {_RUNS_JOB_TASK} = :namespace || '/' || :task",
             )
         seek = f"{scope} AND state IN (SELECT value FROM json_each(:states))"

@@ -19,7 +19,7 @@ MAX_COUNT: Final = 10_000
 """Per task, state and hour."""
 DURATION_SAMPLE: Final = 100
 
-_TASKS: Final = f"FROM runs INDEXED BY runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK}"
+_TASKS: Final = f"FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK}"
 _IN_STATE: Final = f"{_TASKS} = ? AND state = ?"
 _NEXT_TASK: Final = f"SELECT {JOB_TASK} {_TASKS} > ? ORDER BY 1 LIMIT 1"
 _COUNT: Final = f"SELECT COUNT(*) FROM (SELECT 1 {_IN_STATE} LIMIT ?)"

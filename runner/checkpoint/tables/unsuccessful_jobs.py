@@ -29,7 +29,7 @@ _RESTORED: Final = (
     " AND ended_ms BETWEEN ? AND ? LIMIT ?)"
 )
 _LAST_SUCCESS: Final = (
-    f"SELECT MAX(ended_ms) FROM runs INDEXED BY runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
+    f"SELECT MAX(ended_ms) FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
     " AND state = 'Succeeded' AND ended_ms <= ?"
 )
 

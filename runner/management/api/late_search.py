@@ -2,7 +2,7 @@
 
 Schedules need no stored deadline: their runs are indexed in order of time, and share one limit. So an edit of
 `required` or `required_within` applies at once. One-off jobs that declare `required` are found through `job_deadlines`.
-Those that are required by default are too many to store a deadline for each, and are found among the oldest open runs.
+Those that are required by default are too many to store a deadline for each, and are their task's oldest open runs.
 """
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
@@ -26,12 +26,13 @@ from fencepost.runner.checkpoint.tables import (
     job_deadlines,
     queries,
     slices,
+    task_counts,
     time_jumps,
 )
 from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
-from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED_OR_DEFAULT, JOB_RUN, JOB_TASK, NOT_DELIVERY
+from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED_OR_DEFAULT, JOB_RUN, JOB_TASK
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.forms import due_times
@@ -42,7 +43,7 @@ MAX_EXAMINED: Final = 20
 MAX_EARLY: Final = 5
 """How many open runs of each busy schedule are examined for a move to an earlier day."""
 MAX_OLD_RUNS: Final = 500
-"""How many of the oldest runs in each open state are searched for jobs that are required by default."""
+"""How many of a task's oldest jobs in each open state are searched for those that are required by default."""
 
 
 def _id_bound(at_ms: str) -> str:
@@ -74,14 +75,14 @@ _SUSPECTS: Final = (
     f" FROM chains WHERE {_has_old_run('link_id', ':now - within_ms')}"
 )
 _OPEN_STATES: Final = ("Pending", "Active", "Cancelling", "Unknown")
-_OLD_IN_STATE: Final = (
-    "SELECT run_id, schedule_id, namespace, schedule, endpoint, needs, ended_ms FROM runs INDEXED BY runs_by_state"
-    f" WHERE state = :state AND run_id < {_id_bound(':due')} ORDER BY run_id LIMIT {MAX_OLD_RUNS}"
+_IS_OLD: Final = f"state = :state AND run_id < {_id_bound(':due')}"
+_ANY_OLD_RUN: Final = f"SELECT 1 FROM runs INDEXED BY runs_by_state WHERE {_IS_OLD} LIMIT 1"
+_OLD_JOBS: Final = (
+    f"SELECT run_id, schedule_id FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN}"
+    f" AND {JOB_TASK} = :task AND {_IS_OLD} AND ended_ms IS NULL ORDER BY run_id LIMIT {MAX_OLD_RUNS}"
 )
-_OLD_JOBS: Final = f"FROM ({_OLD_IN_STATE}) AS old WHERE {JOB_RUN} AND {NOT_DELIVERY} AND ended_ms IS NULL"
-_TASKS_OF_OLD_JOBS: Final = f"SELECT DISTINCT namespace, needs {_OLD_JOBS}"
 _OLD_DEFAULT_JOBS: Final = (
-    f"SELECT run_id {_OLD_JOBS} AND namespace = :namespace AND needs = :task AND"
+    f"SELECT run_id FROM ({_OLD_JOBS}) AS old WHERE"
     " (SELECT json_extract(spec, '$.required_by_default') FROM schedules WHERE schedule_id = old.schedule_id)"
     f" LIMIT {MAX_EXAMINED}"
 )
@@ -95,7 +96,7 @@ _FIRST_RUNS: Final = f"{_OLD_RUNS} AND NOT {_IS_REPEAT} LIMIT {MAX_EXAMINED}"
 # A repeat that waits for the overlap slot has not had its turn.
 _REPEATS: Final = f"{_OLD_RUNS} AND {_IS_REPEAT} AND (beside = 1 OR run_id = :slot) LIMIT {MAX_EXAMINED}"
 _TASK_MOVED: Final = (
-    f"SELECT MAX(ended_ms) FROM runs INDEXED BY runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = ? AND state = ?"
+    f"SELECT MAX(ended_ms) FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK} = ? AND state = ?"
 )
 _REWOUND_TO: Final = "SELECT MAX(to_ms) FROM time_jumps WHERE to_ms < from_ms AND from_ms >= ?"
 
@@ -142,7 +143,8 @@ def scan_possibly_late_work(
     """Return the schedules by name, and then the tasks, that `find` must examine.
 
     Args:
-        busy: limits the search to its next part. Only the last part includes the work that a freeze holds back.
+        busy: limits the search to its next part. Only the last part includes the work that a freeze holds back,
+            and the jobs that are required by default.
     """
     busy = busy or BusyScan()
     db = yield
@@ -154,12 +156,27 @@ def scan_possibly_late_work(
     for batch in slices.batches(schedules.items(), slices.INDEX_SLICE_ROWS):
         found += (PossiblyLateWork(namespace, schedule_id) for (namespace, _), schedule_id in batch)
         yield
+    names = (yield from _scan_tasks_with_old_jobs(namespaces, now_ms)) if busy.is_done else set()
     db = yield
-    names = set(job_deadlines.tasks(db))
-    for state in _OPEN_STATES:
-        names.update(db.execute(_TASKS_OF_OLD_JOBS, {"state": state, "due": now_ms - lateness.DEFAULT_WITHIN_MS}))
+    names.update(job_deadlines.tasks(db))
     tasks = (PossiblyLateWork(namespace, f"{TASK_PREFIX}{task}") for namespace, task in sorted(names))
     return found + [each for each in tasks if namespaces is None or each.namespace in namespaces]
+
+
+def _scan_tasks_with_old_jobs(namespaces: Collection[str] | None, now_ms: int) -> Sliced[set[tuple[str, str]]]:
+    """Return the namespace and name of each task that has an old, unfinished job that is required by default."""
+    db = yield
+    values = {"due": now_ms - lateness.DEFAULT_WITHIN_MS}
+    # Usually no run is that old, and then no task need be read.
+    states = [state for state in _OPEN_STATES if db.execute(_ANY_OLD_RUN, values | {"state": state}).fetchone()]
+    found, after = set[tuple[str, str]](), ""
+    while states and (name := task_counts.next_task(db, after, namespaces)) is not None:
+        if any(db.execute(_OLD_DEFAULT_JOBS, values | {"task": name, "state": each}).fetchone() for each in states):
+            namespace, _, task = name.partition("/")
+            found.add((namespace, task))
+        after = name
+        db = yield
+    return found
 
 
 def find(db: sqlite3.Connection, suspect: PossiblyLateWork, now_ms: int) -> LateWork | None:
@@ -216,7 +233,7 @@ def _of_task(db: sqlite3.Connection, namespace: str, task: str, now_ms: int) -> 
 
 def _of_default_jobs(db: sqlite3.Connection, namespace: str, task: str, now_ms: int) -> LateWork | None:
     """Return those of a task's late jobs that are required only by default."""
-    values = {"namespace": namespace, "task": task, "due": now_ms - lateness.DEFAULT_WITHIN_MS}
+    values = {"task": f"{namespace}/{task}", "due": now_ms - lateness.DEFAULT_WITHIN_MS}
     rows = (row for state in _OPEN_STATES for row in db.execute(_OLD_DEFAULT_JOBS, values | {"state": state}))
     unfinished = []
     for run in queries.runs_by_id(db, [run_id for (run_id,) in rows]):

@@ -5,6 +5,8 @@ from msgspec import convert
 
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables.slices import batches
+from fencepost.runner.management.api.late_search import MAX_OLD_RUNS
 from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -243,6 +245,28 @@ async def test_work_that_is_required_by_default_is_late_after_a_day():
     assert site.db.execute("SELECT * FROM job_deadlines").fetchall() == []
     assert await late_names(site, DAY_MS - 1_000) == []
     assert await late_names(site, 2_000) == ["pay", "payout", "receipt"]
+
+
+async def submit_optional_backlog(site, task):
+    jobs = [JOB | {"id": f"a{n}", "call": {"task": task}, "required": False} for n in range(MAX_OLD_RUNS)]
+    for batch in batches(jobs, 200):
+        await site.post("/v1/jobs/batch", {"jobs": batch})
+
+
+async def test_the_backlog_of_another_task_does_not_hide_a_late_job():
+    site = Site()
+    await submit_optional_backlog(site, "mail")
+    site.clock.now_ms += 1_000
+    await site.post("/v1/jobs", JOB)
+    assert await late_names(site, DAY_MS + 1_000) == ["pay"]
+
+
+async def test_newer_jobs_of_its_task_do_not_hide_a_late_job():
+    site = Site()
+    await site.post("/v1/jobs", JOB)
+    site.clock.now_ms += 1_000
+    await submit_optional_backlog(site, "pay")
+    assert await late_names(site, DAY_MS + 1_000) == ["pay"]
 
 
 async def test_frozen_work_gets_a_new_day_after_the_freeze():

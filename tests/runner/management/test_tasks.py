@@ -109,7 +109,7 @@ def test_pages_cover_every_task_once(shop):
 
 def test_counts_read_only_the_index(shop):
     plan = shop.owner.db.execute(f"EXPLAIN QUERY PLAN {task_counts._COUNT_BETWEEN}", ("", "", 0, 0, 0)).fetchall()
-    assert "COVERING INDEX runs_of_job_task" in str(plan)
+    assert "COVERING INDEX job_runs_by_task" in str(plan)
 
 
 def test_the_cost_does_not_grow_with_history_and_a_capped_count_is_marked(shop, monkeypatch):
