@@ -41,6 +41,7 @@ from fencepost.models import (
     tasks,
 )
 from fencepost.models.common import MAX_BODY_BYTES
+from fencepost.models.min_version import MIN_VERSION_PARAMETER
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.routes import ENDPOINTS
 from fencepost.worker.protocol import targets
@@ -218,12 +219,13 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
     reason = "required_because" if operation.needs_reason else "because"
     of_changes = (reason, "key_of_change" if operation.rehearses else "key") if operation.body else ()
     taken = [*map(_parameter, operation.in_path), *query_parameters(operation.query), *map(_parameter, of_changes)]
+    taken.append(_parameter(MIN_VERSION_PARAMETER))
     return {
         "operationId": operation.name,
         "summary": operation.summary,
         **({"description": description} if description else {}),
         "security": [{"bearer": [role]} for role in sorted(access.roles)],
-        **({"parameters": taken} if taken else {}),
+        "parameters": taken,
         **({"requestBody": _body(operation.body)} if operation.body else {}),
         "responses": {
             "200": _success_response(operation, via_owner=(method, path) in _VIA_OWNER),

@@ -4,7 +4,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from contracts.generator.parts import field_descriptions
+from fencepost.models.min_version import MIN_VERSION_PARAMETER
 from fencepost.models.queries import TIME
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.management.api.idempotency_key import MAX_BECAUSE_CHARS
 from fencepost.runner.management.api.parameters import query_schema
 
@@ -31,6 +33,11 @@ _UUID7: Final = {
     "type": "string",
     "pattern": "^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$",
 }
+_MIN_VERSION: Final = (
+    "The cluster version that the caller needs. A voter whose release does not support it responds with 400 and does "
+    "nothing. Releases up to 0.11.0 reject this parameter."
+)
+_CLUSTER_VERSION: Final = {"type": "integer", "minimum": 1, "maximum": VERSION}
 KEYS: Final = {
     "key": ("Idempotency-Key", _FRESH, _UUID7),
     "key_of_change": ("Idempotency-Key", f"{_FRESH} With `dry_run` nothing changes, and no key is needed.", _UUID7),
@@ -45,6 +52,7 @@ def parameters() -> dict[str, dict[str, Any]]:
             "query",
             dict.fromkeys(("because", "required_because"), ("because", "Reason to record in the audit log.", _BECAUSE)),
         ),
+        ("query", {MIN_VERSION_PARAMETER: (MIN_VERSION_PARAMETER, _MIN_VERSION, _CLUSTER_VERSION)}),
         ("header", KEYS),
     )
     return {
