@@ -11,6 +11,7 @@ import msgspec
 from fencepost.runner.calendar import fire_times, zones
 from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.wall import DAY_S
+from fencepost.runner.local_dates import local_date
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- subtracted from local and UTC times alike
 
@@ -71,6 +72,14 @@ def zone_offset_s(name: str, stored: str | None, at_ms: int) -> int | None:
         return fire_times.offset_s(planning_zone(name, decode_pin(name, stored)), at_ms // 1000)
     except BadExpression:
         return None
+
+
+def offset_before_midnight_gap_s(name: str, stored: str | None, at_ms: int) -> int | None:
+    """Return the earlier UTC offset if the clocks jump forward into the next date at this time; otherwise None."""
+    before_s, after_s = zone_offset_s(name, stored, at_ms - 1), zone_offset_s(name, stored, at_ms)
+    if before_s is None or after_s is None:
+        return None
+    return before_s if local_date(at_ms, before_s) < local_date(at_ms, after_s) else None
 
 
 @lru_cache(maxsize=1024)

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from fencepost.runner.calendar import Timing, next_occurrence
+from fencepost.runner.calendar import Occurrence, Timing, next_occurrence
 from fencepost.runner.calendar.dst import DstPolicy
-from fencepost.runner.calendar.pinned_zone import decode_pin, zone_offset_s
+from fencepost.runner.calendar.pinned_zone import decode_pin, offset_before_midnight_gap_s, zone_offset_s
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
@@ -84,7 +84,9 @@ def _offset_s(
 ) -> int | None:
     if at_ms > coverage_of(schedule).retimed_ms and not isinstance(schedule.spec.trigger, After):
         # The usual case, which needs no query or calendar.
-        return zone_offset_s(schedule.spec.timezone, schedule.zone_offsets, at_ms)
+        zone = schedule.spec.timezone, schedule.zone_offsets
+        if offset_before_midnight_gap_s(*zone, at_ms) is None:
+            return zone_offset_s(*zone, at_ms)
     return _Search(db, at_ms, created_ms, is_manual=is_manual).in_schedule(schedule).seconds
 
 
@@ -148,7 +150,12 @@ class _Search:
             return _Offset()
         pin = decode_pin(period.timezone, period.offsets)
         timings = (Timing(Cron(cron), period.timezone, policy=_ALL_DST_TIMES, pin=pin) for cron in period.crons)
-        return _Offset(seconds, is_occurrence=any(map(self._is_occurrence, timings)))
+        rules = {each.rule for each in map(self._occurrence_of, timings) if each is not None}
+        if rules == {"gap"} and not self._is_manual:
+            # With the new offset, it would do the next day's work, and no run would do its own.
+            before_s = offset_before_midnight_gap_s(period.timezone, period.offsets, self._at_ms)
+            seconds = seconds if before_s is None else before_s
+        return _Offset(seconds, is_occurrence=bool(rules))
 
     def _in_upstream(self, schedule_id: str) -> _Offset:
         record = queries.run_or_skip_at(self._db, schedule_id, self._at_ms)
@@ -157,6 +164,6 @@ class _Search:
         upstream = queries.schedule(self._db, schedule_id)
         return _Offset() if upstream is None else self.in_schedule(upstream)
 
-    def _is_occurrence(self, timing: Timing) -> bool:
+    def _occurrence_of(self, timing: Timing) -> Occurrence | None:
         found = next_occurrence(timing, self._at_ms - 1)
-        return found is not None and found.at_ms == self._at_ms
+        return found if found is not None and found.at_ms == self._at_ms else None

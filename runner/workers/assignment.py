@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from msgspec import UNSET, Struct, structs
 
-from fencepost.runner.calendar.pinned_zone import zone_offset_s
+from fencepost.runner.calendar.pinned_zone import offset_before_midnight_gap_s, zone_offset_s
 from fencepost.runner.checkpoint.apply.overlap import ALLOW
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
@@ -165,6 +165,8 @@ def predict_new_runs(
         if _has_nested_arguments(target):
             continue
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
+            if offset_before_midnight_gap_s(row.spec.timezone, row.zone_offsets, at_ms) is not None:
+                break  # the next turn finds its local date
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
                 first_run = _first_run_of(row.spec, new_run_id, target, op.schedule_id)

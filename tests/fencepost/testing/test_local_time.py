@@ -48,6 +48,26 @@ class Billing:
         self.client.advance()
 
 
+@pytest.mark.parametrize("is_backfill", [False, True])
+@pytest.mark.parametrize(
+    ("cron", "per", "days"),
+    [("30 23 * * *", None, range(25, 30)), ("0 0 * * *", "day", range(26, 31)), ("30 23 * * sat", "week", [27])],
+    ids=["in the gap", "at its end", "in the gap, with once"],
+)
+def test_each_day_around_a_gap_that_ends_at_midnight_is_billed_once(cron, per, days, is_backfill):
+    start, end = "2027-03-25T12:00", "2027-03-30T12:00"
+    billing = Billing(f"{end if is_backfill else start}Z")
+    for name, trigger in (("bill", {"cron": cron, "timezone": "America/Nuuk"}), ("mail", {"after": "bill"})):
+        billing.put(name, **trigger, **({"once": {"id": name, "per": per}} if per else {}))
+    if is_backfill:
+        billing.backfill(start, end)
+    else:
+        billing.client.advance(5 * DAY)
+    for name in ("bill", "mail"):
+        assert [each[:10] for each in billing.seen[name]] == [f"2027-03-{day}" for day in days]
+    assert list(billing.client.runs(outstanding=True)) == []
+
+
 @pytest.mark.parametrize("first", [date(2026, 3, 27), date(2026, 10, 23)])
 @pytest.mark.parametrize("is_backfill", [False, True])
 def test_each_day_around_a_dst_change_is_billed_once(first, is_backfill):

@@ -1,7 +1,8 @@
 """Finds the local date of a time from stored UTC offsets, because the state machine has no tzdata.
 
 A run's first claim fixes the offset that its job receives (`owner.local_times`), and the permit uses that. This module
-serves until then, and for occurrences that are never claimed. It marks each date that a claim could contradict.
+serves until then, and for occurrences that are never claimed. It marks each date that a claim could contradict,
+except at the end of a DST gap at midnight, where the permit corrects it.
 """
 
 from bisect import bisect_right
