@@ -148,6 +148,14 @@ def warn_of_selection(
         shell.warn(f"a date means midnight UTC, so this {' and '.join(effects)}; {advice}")
 
 
+def warn_of_listing(shell: Shell, option: str, text: str | None) -> None:
+    """Warn that a list which ends at a date leaves out that day, so that nobody takes its work for missing."""
+    last = parse_bound(option, text, shell.now_ms())
+    if last.day is not None:
+        advice = f"to include it, write {option} {_format_local(last.whole_day_ms('UTC'), 'UTC')}"
+        shell.warn(f"a date means midnight UTC, so this leaves out the rest of {last.day}; {advice}")
+
+
 def _find_disputed(first: Bound, last: Bound, find: Find, timezones: Sequence[str], until_ms: int) -> set[Work]:
     found: set[Work] = set()
     for bound in (first, last):

@@ -4,7 +4,7 @@ from argparse import Namespace
 from contextlib import nullcontext
 from typing import get_args
 
-from fencepost.cli import selection
+from fencepost.cli import selection, whole_days
 from fencepost.cli.declared import Option, add_mutation, add_subject
 from fencepost.cli.job_text import job_fields, job_table
 from fencepost.cli.parser import Commands, add_command
@@ -35,6 +35,7 @@ def register(commands: Commands) -> None:
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.jobs(state=arguments.state, limit=1_000).with_query(**selection.filters(arguments, shell))
+    whole_days.warn_of_listing(shell, "--until", arguments.until)
     unfinished = api.unfinished(call, only_jobs=True)
     with shell.counting_unfinished(arguments, unfinished) if arguments.outstanding else nullcontext():
         return shell.show_all(arguments, call.with_query(order=arguments.order), job_table)

@@ -3,7 +3,7 @@
 from argparse import Namespace
 from functools import partial
 
-from fencepost.cli import outstanding_text, run_text, selection
+from fencepost.cli import outstanding_text, run_text, selection, whole_days
 from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_paging_options, add_read
@@ -34,6 +34,7 @@ def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
         exclude=",".join(map(schedule_or_job_name, arguments.without or ())) or None,
         state=arguments.state,
     ).with_query(**selection.filters(arguments, shell))
+    whole_days.warn_of_listing(shell, "--until", arguments.until)
     is_filtered = any(call.query.values()) or arguments.before is not None
     if arguments.outstanding:
         with shell.counting_unfinished(arguments, api.unfinished(call)):

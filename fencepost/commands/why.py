@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from fencepost.cli import schedule_text
+from fencepost.cli import schedule_text, whole_days
 from fencepost.cli.arguments import query_time, schedule_name
 from fencepost.cli.job_text import job_outcome
 from fencepost.cli.parser import Commands
@@ -47,6 +47,7 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
             with suppress(InputError, Failure, UnicodeEncodeError):
                 return _explain_job(arguments, shell)
         raise
+    whole_days.warn_of_listing(shell, "--to", arguments.last)
     return shell.show(arguments, result, partial(schedule_text.why, schedule=arguments.schedule))
 
 

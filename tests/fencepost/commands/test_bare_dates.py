@@ -127,3 +127,16 @@ async def test_a_redelivery_names_failed_and_missed_webhooks():
     printed = await site.cli("redeliver --endpoint demo/bank --since 2026-01-02 --dry-run")
     assert "leaves out demo/payout of 2026-01-01T23:00:00Z, demo/payout of 2026-01-01T23:30:00Z;" in printed.err
     assert "would send 2" in (await site.cli(f"redeliver --endpoint demo/bank {whole_days(printed.err)} --dry-run")).out
+
+
+@pytest.mark.parametrize("command", ["runs --until", "jobs --until", "why demo/payout --to"])
+async def test_a_list_that_ends_at_a_date_says_how_to_include_that_day(command):
+    site = await site_with(schedule(cron="0 6 * * *"))
+    site.fail(site.due(6 * 60))
+    await site.post("/v1/jobs", {"namespace": "demo", "id": "j", "call": {"task": "pay"}})
+    site.clock.now_ms = site.at_ms(2 * DAY)
+    printed = await site.cli(f"{command} 2026-01-01")
+    assert "leaves out the rest of 2026-01-01" in printed.err
+    assert "2026-01-01T06:00:00Z" not in printed.out
+    whole = await site.cli(f"{command} {printed.err.split()[-1]}")
+    assert ("2026-01-01T06:00:00Z" in whole.out, whole.err) == (True, "")
