@@ -1,6 +1,6 @@
 """Warns that work that is not idempotent gets a manual run and another run in one period. Every search is bounded.
 
-It only warns, because a manual run may be meant as an extra one.
+A manual run may be meant as an extra one, so only a catch-up is refused: it would start before anyone read a warning.
 """
 
 import sqlite3
@@ -42,12 +42,14 @@ class _Other(NamedTuple):
     Attributes:
         remedy: keeps it from starting.
         is_certain: no pause holds it back.
+        needs_catch_up: it fell due during the pause of its chain's first schedule.
     """
 
     time: LocalTime
     description: str
     remedy: str | None = None
     is_certain: bool = True
+    needs_catch_up: bool = False
 
 
 def withdrawal(run: Run) -> str:
@@ -97,18 +99,43 @@ def enable_warnings(commit: Commit, enabled: Schedule) -> list[str]:
     return list(islice(warnings, MAX_ENABLE_WARNINGS))
 
 
-def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
-    """Yield a warning for each period that has had a manual run, and whose occurrence is yet to finish."""
+def describe_repeat_by_catch_up(commit: Commit, paused: Schedule) -> str | None:
+    """Return why `enable --catch-up` is refused: it would start work that a manual run has done or is doing."""
     db = commit.tables
-    examined = set()
+    for schedule in _with_dependants(db, paused):
+        for summary, period in _manual_periods(commit, schedule):
+            if not has_default_params(db, schedule, period.run):
+                continue
+            missed = (each for each in _coming_occurrences(commit, period) if each.needs_catch_up)
+            for other in _unguarded(period, list(missed)):
+                if period.may_do_work_of(other.time):
+                    return (
+                        f"{_describe_repeat(period)}: manual run {summary.run_id} {_describe_state(summary)}, and"
+                        f" {other.description}; enable it without that option, and backfill any time that is still needed"
+                    )
+    return None
+
+
+def _manual_periods(commit: Commit, schedule: Schedule) -> Iterator[tuple[RunSummary, ManualPeriod]]:
+    """Yield the latest manual runs that may do work which is harmful to repeat, each with its period."""
+    db = commit.tables
     for summary in islice(filter(_may_do_work, nearby_runs.manual(db, schedule.schedule_id, 0)), MAX_NEARBY):
         run = queries.run(db, summary.run_id)
         if run is None or not is_harmful_to_repeat(commit, run):
             continue
-        period = ManualPeriod(db, schedule, run)
-        if not period.has_calendar or period.period in examined:
+        if (period := ManualPeriod(db, schedule, run)).has_calendar:
+            yield summary, period
+
+
+def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
+    """Yield a warning for each period that has had a manual run, and whose occurrence is yet to finish."""
+    db = commit.tables
+    examined = set()
+    for summary, period in _manual_periods(commit, schedule):
+        if period.period in examined:
             continue
         examined.add(period.period)
+        run = period.run
         others = [
             *_scheduled_runs(db, period, lambda each: each.state not in TERMINAL),
             *_waiting_occurrences(commit, period),
@@ -136,7 +163,7 @@ def _with_dependants(db: sqlite3.Connection, first: Schedule) -> Iterator[Schedu
     waiting = deque([first.schedule_id])
     for _ in range(MAX_DEPENDANTS + 1):
         schedule = queries.schedule(db, waiting.popleft()) if waiting else None
-        if schedule is not None and schedule.enabled:
+        if schedule is not None and (schedule.enabled or schedule.schedule_id == first.schedule_id):
             yield schedule
             waiting += nearby_runs.dependants(db, *schedule.spec.full_name)
 
@@ -239,14 +266,15 @@ def _describe_coming(commit: Commit, period: ManualPeriod, at_ms: int) -> _Other
     for link in _chain_of(commit.tables, schedule):
         if link.enabled or (link.resume_ms is not None and link.resume_ms <= due_ms):
             continue
-        if is_past and link.schedule_id == period.root.schedule_id:
+        needs_catch_up = is_past and link.schedule_id == period.root.schedule_id
+        if needs_catch_up:
             condition = "with --catch-up"
         elif link.resume_ms is None:
             condition = "before then"
         else:
             return None
         description = f"{occurrence} will also run if {link.spec.qualified_name} is enabled {condition}"
-        return _Other(time, description, is_certain=False)
+        return _Other(time, description, is_certain=False, needs_catch_up=needs_catch_up)
     if schedule.schedule_id != period.root.schedule_id:
         description = f"{occurrence} will also run, after {period.root.spec.qualified_name}"
         return _Other(time, description, _pause_of_dependant(commit, period, at_ms))

@@ -1,10 +1,13 @@
 """Serves the routes that `checkpoint.ops` declares beside their operations. The subject selects the access checks."""
 
+import sqlite3
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
+from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
+from fencepost.cluster.http.problem import Problem
 from fencepost.models.calls import Subject
 from fencepost.models.schedules import ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops import Op, job_ops, management_ops, schedule_ops
@@ -12,11 +15,18 @@ from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.result_advice import ADVISERS
+from fencepost.runner.management.advice.second_run_warning import describe_repeat_by_catch_up
 from fencepost.runner.management.api.parameters import body_without_query
-from fencepost.runner.management.api.permissions import protect_global_rules, require_access, require_visible_runs
+from fencepost.runner.management.api.permissions import (
+    protect_global_rules,
+    require_access,
+    require_visible_runs,
+)
+from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import Change
 from fencepost.runner.management.api.resources.cluster import require_known_worker
 from fencepost.runner.management.api.router import Precondition, Router
+from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.management.deployment.checks.copies import check_enabled_copies
 from fencepost.runner.management.deployment.wording import describe
 
@@ -48,7 +58,19 @@ def _advise_enable(commit: Commit, result: Mapping[str, Any]) -> Mapping[str, ob
     return {**fields, "warnings": [*fields.get("warnings", ()), *warnings]} if warnings else fields
 
 
+def _check_enable(db: sqlite3.Connection, voter: Voter, principal: Principal, op: schedule_ops.SetEnabled) -> None:
+    """Raise a 409 for a catch-up that would repeat a manual run."""
+    protect_global_rules(db, voter, principal, op)
+    paused = queries.schedule_named(db, op.namespace, op.name) if op.catch_up else None
+    if paused is None or paused.enabled or paused.deleted_ms is not None:
+        return
+    commit = Commit.read_only(db, voter.clock.wall_ms(), voter.node.status().cluster_version)
+    if scope_refusal(commit, principal, op) is None and (repeat := describe_repeat_by_catch_up(commit, paused)):
+        raise Problem(409, "Conflict", f"Refused: {repeat}.", "not_done", code="repeats_manual_run")
+
+
 router: Final = Router()
 for _route in ROUTES:
-    _register = router.post(_route.mutation, precondition=_PRECONDITIONS.get(_route.mutation.subject))
+    _check = _check_enable if _route.mutation is ENABLE_SCHEDULE else _PRECONDITIONS.get(_route.mutation.subject)
+    _register = router.post(_route.mutation, precondition=_check)
     _register(partial(_parse_change, _route))

@@ -294,7 +294,7 @@ def test_a_run_with_other_parameters_is_not_withdrawn():
 
 @pytest.mark.parametrize(("zone", "first"), PLACES)
 @pytest.mark.parametrize("is_dependant", [False, True])
-def test_a_catch_up_names_the_manual_run_and_both_run(zone, first, is_dependant, caplog):
+def test_a_catch_up_that_would_repeat_a_manual_run_is_refused(zone, first, is_dependant, caplog):
     shop, paused = Shop(zone, first, is_dependant=is_dependant), "shop/load" if is_dependant else "shop/pay"
     shop.go_to(1, 8.5)
     shop.client.pause(paused)
@@ -302,17 +302,45 @@ def test_a_catch_up_names_the_manual_run_and_both_run(zone, first, is_dependant,
     manual = shop.client.trigger("shop/pay")
     assert f"will also run if {paused} is enabled with --catch-up" in caplog.text
     shop.go_to(1, 9.5)
-    (warning,) = shop.client.resume(paused, catch_up=True).warnings
-    assert f"shop/pay {TWICE} {shop.date(1)}: manual run {manual.run_id} has succeeded" in warning
-    assert warning in caplog.text
-    assert is_dependant or "a free worker may have started that run already" in warning
-    assert shop.paid_until(1) == [0, 1, 1]
+    with pytest.raises(fencepost.Refused) as refusal:
+        shop.client.resume(paused, catch_up=True)
+    assert f"shop/pay {TWICE} {shop.date(1)}: manual run {manual.run_id} has succeeded" in str(refusal.value)
+    shop.client.resume(paused)
+    assert shop.paid_until(2) == [0, 1, 2]
+
+
+@pytest.mark.parametrize(
+    ("payout", "params", "is_failing", "paid"),
+    [
+        ({"idempotent": True}, None, False, [0, 0]),
+        ({"params": {"account": {"default": "all"}}}, {"account": "7"}, False, [0, 0]),
+        ({}, None, True, [0]),
+    ],
+    ids=["idempotent", "other parameters", "failed"],
+)
+def test_a_catch_up_runs_if_no_manual_run_has_done_the_same_harmful_work(payout, params, is_failing, paid):
+    shop = Shop(**payout)
+    shop.failing |= {"pay"} if is_failing else set()
+    shop.client.pause("shop/pay")
+    shop.client.trigger("shop/pay", params=params)
+    shop.go_to(0, 9.5)
+    shop.client.resume("shop/pay", catch_up=True)
+    assert shop.paid_until(0) == paid
+
+
+def test_yesterdays_manual_run_does_not_refuse_a_catch_up():
+    shop = Shop()
+    shop.client.pause("shop/pay")
+    shop.client.trigger("shop/pay")
+    shop.go_to(1, 9.5)
+    shop.client.resume("shop/pay", catch_up=True)
+    assert shop.paid_until(1) == [0, 1]
 
 
 @pytest.mark.parametrize(
     ("hour", "options", "is_warned"),
-    [(8, "", True), (9.5, "--catch-up", True), (9.5, "", False), (11, "--catch-up", False)],
-    ids=["before the occurrence", "catch-up", "no catch-up", "after the window"],
+    [(8, "", True), (8, "--catch-up", True), (9.5, "", False), (11, "--catch-up", False)],
+    ids=["before the occurrence", "nothing to catch up", "no catch-up", "after the window"],
 )
 def test_enable_warns_only_if_the_occurrence_will_run_and_its_command_prevents_that(hour, options, is_warned):
     shop = Shop()
