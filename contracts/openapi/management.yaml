@@ -28,6 +28,8 @@ paths:
         - recovery
       - bearer:
         - viewer
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -69,6 +71,8 @@ paths:
         - recovery
       - bearer:
         - viewer
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -131,6 +135,7 @@ paths:
           minimum: 0
           maximum: 10000
           default: 1000
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -174,6 +179,8 @@ paths:
         - recovery
       - bearer:
         - viewer
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -215,6 +222,8 @@ paths:
         - recovery
       - bearer:
         - viewer
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -255,6 +264,8 @@ paths:
         - recovery
       - bearer:
         - viewer
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -345,6 +356,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 1000
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -405,6 +417,7 @@ paths:
         description: Substring of NAMESPACE/NAME.
         schema:
           type: string
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -448,6 +461,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/its_namespace'
       - $ref: '#/components/parameters/its_name'
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -517,6 +531,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -583,6 +598,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 1000
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -649,6 +665,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 1000
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -738,6 +755,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -903,6 +921,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -959,6 +978,7 @@ paths:
         - viewer
       parameters:
       - $ref: '#/components/parameters/id'
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1046,6 +1066,7 @@ paths:
           type: integer
           minimum: 0
           maximum: 999999999999999
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1134,6 +1155,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1185,6 +1207,8 @@ paths:
         - recovery
       - bearer:
         - viewer
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1264,6 +1288,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1359,6 +1384,7 @@ paths:
         schema:
           type: boolean
           default: false
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1446,6 +1472,7 @@ paths:
         schema:
           type: boolean
           default: false
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1517,6 +1544,7 @@ paths:
           minimum: 1
           maximum: 200
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1594,6 +1622,7 @@ paths:
           End of the range, inclusive.
         schema:
           type: string
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -1726,6 +1755,7 @@ paths:
           default: false
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -1784,6 +1814,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -1840,6 +1871,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -1896,6 +1928,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -1952,6 +1985,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2009,6 +2043,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2069,6 +2104,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2125,6 +2161,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2284,6 +2321,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 50
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -2339,6 +2377,7 @@ paths:
           minLength: 1
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2419,6 +2458,7 @@ paths:
           minimum: 1
           maximum: 1000
           default: 1000
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -2550,6 +2590,7 @@ paths:
         schema:
           type: boolean
           default: false
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -2612,6 +2653,7 @@ paths:
         schema:
           type: string
           minLength: 1
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -2667,6 +2709,7 @@ paths:
           minLength: 1
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2719,6 +2762,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2775,6 +2819,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2831,6 +2876,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -2887,6 +2933,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3120,6 +3167,7 @@ paths:
         description: '`next` of the previous page.'
         schema:
           type: string
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -3166,6 +3214,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3220,6 +3269,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3277,6 +3327,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3332,6 +3383,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3388,6 +3440,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/required_because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3447,6 +3500,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/required_because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3561,6 +3615,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/required_because'
       - $ref: '#/components/parameters/key_of_change'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3620,6 +3675,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3680,6 +3736,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3732,6 +3789,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3784,6 +3842,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3838,6 +3897,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3894,6 +3954,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -3946,6 +4007,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4000,6 +4062,8 @@ paths:
       security:
       - bearer:
         - operator
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -4046,6 +4110,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4099,6 +4164,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4151,6 +4217,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4206,6 +4273,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4261,6 +4329,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4318,6 +4387,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4369,6 +4439,8 @@ paths:
         - operator
       - bearer:
         - recovery
+      parameters:
+      - $ref: '#/components/parameters/min_version'
       responses:
         '200':
           description: Success.
@@ -4415,6 +4487,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4472,6 +4545,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4531,6 +4605,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4589,6 +4664,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4646,6 +4722,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -4745,6 +4822,16 @@ components:
         type: string
         minLength: 1
         maxLength: 500
+    min_version:
+      name: min_version
+      in: query
+      required: false
+      description: The cluster version that the caller needs. A voter whose release does not support it responds
+        with 400 and does nothing. Releases up to 0.11.0 reject this parameter.
+      schema:
+        type: integer
+        minimum: 1
+        maximum: 12
     key:
       name: Idempotency-Key
       in: header
@@ -9276,6 +9363,9 @@ components:
           type:
           - string
           - 'null'
+        has_other_params:
+          description: that run's parameters are known to differ from this work's.
+          type: boolean
     RecentPeriodForm:
       description: What became of one of a schedule's periods.
       type: object

@@ -68,7 +68,14 @@ def _resolved_warnings(details: ShowForm, *, is_done: bool) -> Iterator[str]:
         yield warning
     if is_done or may_be_complete(details):
         command = "redeliver --delivered" if details.endpoint else "rerun --succeeded"
-        yield f"The work is or may be complete, so only `fencepost {command}` repeats it."
+        yield f"The work is or may be complete, so only `fencepost {command}` repeats it.{_offer_current(details)}"
+
+
+def _offer_current(details: ShowForm) -> str:
+    """Return the sentence that follows any mention of `rerun --succeeded`, which alone would repeat a fixed mistake."""
+    if not details.definition_changed or details.endpoint:
+        return ""
+    return f" {EDITED_SINCE}: that runs the old definition, and `fencepost rerun --succeeded --current` the new one."
 
 
 def _unresolved_warnings(details: ShowForm) -> Iterator[str]:
@@ -91,7 +98,8 @@ def _cautions(details: ShowForm) -> list[str]:
     if details.maybe_delivered:
         cautions.append("This webhook may have been delivered. Check the receiver for its idempotency key.")
     if may_be_complete(details) and not is_webhook:
-        cautions.append("The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it.")
+        check = "The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it."
+        cautions.append(check + _offer_current(details))
     if details.outstanding:  # `show` prints the voter's caution later, in the note of outstanding work
         return cautions
     if details.caution:
@@ -100,7 +108,9 @@ def _cautions(details: ShowForm) -> list[str]:
 
 
 def _has_advice_on_edit(details: ShowForm) -> bool:
-    """Return whether the note of outstanding work already says which definition a rerun uses."""
+    """Return whether a caution or the note of outstanding work already says which definition a rerun uses."""
+    if may_be_complete(details) and not details.endpoint:
+        return True
     if not (work := details.outstanding):
         return False
     uses_current = bool(work.action and work.action.current)

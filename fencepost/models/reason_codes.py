@@ -23,7 +23,7 @@ EDITED_SINCE: Final = "The schedule has been edited since"
 OTHER_RUNS: Final = {
     "other_run": Code(
         "Another run of the schedule may have had an effect, or is unfinished.",
-        "{a_run} {result} (run {run_id}); it may {do} this work.",
+        "{a_run} {result} (run {run_id}); it may {do} this work.{other_params}",
     ),
     "more_runs": Code(
         "There are more such runs than are named.",
@@ -157,6 +157,10 @@ _NO_COMMAND: Final = {
     "reported_success": Code(
         "The work reported success, so a rerun needs an override.",
         "Its work reported success, so it may have run: check its effects.",
+    ),
+    "processes_killed": Code(
+        "The work reported success before its background processes had finished, and they were killed.",
+        "It did not wait for its background processes, which were killed, so their work may be incomplete.",
     ),
     "last_seen_running": Code(
         "The work was last seen running, so a rerun needs an override.",

@@ -8,6 +8,8 @@ from fencepost.models.reason_codes import CODES
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.wording import abbreviate, format_duration, plural
 
+_OTHER_PARAMS: Final = " That run has other parameters, so it is other work unless one of the two is a correction."
+
 
 def describe_reasons(reasons: Sequence[ReasonForm], limit: int | None = None) -> str | None:
     """Return the caution for these reasons; None if they call for none.
@@ -94,6 +96,7 @@ _PHRASES: Final[Mapping[str, Callable[[ReasonForm], str]]] = {
     "keys": lambda reason: ", ".join(reason.keys),
     "more_runs": lambda reason: plural(reason.count or 0, "more run"),
     "new_definition": lambda reason: f"To run the new one: `{reason.command}`. " if reason.command else "",
+    "other_params": lambda reason: _OTHER_PARAMS if reason.has_other_params else "",
     "result": _describe_result,
     "when": lambda reason: f"before the clock rewind at {reason.at}" if reason.before_rewind else f"at {reason.at}",
 }

@@ -14,6 +14,7 @@ class ReasonForm(Struct, frozen=True, omit_defaults=True):
         kind: of that run: `manual`, `scheduled` or `overlapping`.
         state: of that run.
         is_resolved_done: a person resolved that run as done.
+        has_other_params: that run's parameters are known to differ from this work's.
         at: when that run finished, or the time of the restore, backup, retiming or removal.
         before_rewind: `at` is the time of a later clock rewind, which replaced the event's own.
         attempt: the number of one of the work's own attempts.
@@ -44,6 +45,7 @@ class ReasonForm(Struct, frozen=True, omit_defaults=True):
     dependants: tuple[str, ...] = ()
     upstream: str | None = None
     holder: str | None = None
+    has_other_params: bool = False
 
     @property
     def is_about_other_runs(self) -> bool:

@@ -1,7 +1,7 @@
 """Tells a schedule's runs apart by their parameters, such as the refunds of different orders.
 
-Other values do not prove other work, because a corrected parameter can be the same work. So cautions and marks ignore
-them. They only keep advice from closing or cancelling one piece of work in favor of another.
+Other values do not prove other work, because a corrected parameter can be the same work. So they remove no caution,
+which only mentions them. They keep advice from closing or cancelling one piece of work in favor of another.
 """
 
 import sqlite3
@@ -34,6 +34,16 @@ def has_same_params(db: sqlite3.Connection, schedule: Schedule, manual: Run, oth
         return False
     # An occurrence had the defaults of its own time.
     return "params" not in work_edited_since(db, schedule, due_ms)
+
+
+def have_other_params(db: sqlite3.Connection, one: Run, other: Run) -> bool:
+    """Return whether two runs of a schedule are known to have different values. An occurrence has the defaults."""
+    first, second = trigger_values(db, one), trigger_values(db, other)
+    if first is not None and second is not None:
+        return first != second
+    values = first or second
+    schedule = queries.schedule(db, one.schedule_id) if values else None
+    return schedule is not None and values != default_params(schedule)
 
 
 def work_edited_since(db: sqlite3.Connection, schedule: Schedule, due_ms: int) -> Sequence[str]:

@@ -22,6 +22,7 @@ from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import Outcome
 from fencepost.models.resolve_commands import format_resolve
 from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
+from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -61,7 +62,7 @@ from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
 from fencepost.runner.shifted_runs import shifted_to
-from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol import BACKGROUND, TaskTarget
 
 MAX_ITEMS: Final = 20
 MAX_GROUPS: Final = 100
@@ -266,10 +267,11 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
         rerun = replace(rerun, sign_of_life="a worker lists it as running")
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
-        doubt = _combine(
-            _caution_reasons_for(_REFUSED_RERUNS[refusal.reason]), caution_reasons_besides_attempts(db, run)
-        )
-        return _Advice(_OVERRIDES, None, doubt)
+        reasons = [ReasonForm(_REFUSED_RERUNS[refusal.reason])]
+        if attempts and attempts[-1].failure_kind == BACKGROUND:
+            reasons.append(ReasonForm("processes_killed"))
+        doubt = _combine(CautionReasons.of(reasons), caution_reasons_besides_attempts(db, run))
+        return _Advice(_sentences(_OVERRIDES, EDITED if has_earlier_definition(commit, run) else None), None, doubt)
     if refusal is not None or is_listed is None:
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.apply.marks import is_settled
 from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
@@ -36,6 +37,7 @@ from fencepost.runner.management.advice import caution, once_evidence
 from fencepost.runner.management.advice.caution import CautionReasons, Evidence, OtherRun
 from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
+from fencepost.runner.management.advice.manual_params import have_other_params
 from fencepost.runner.management.advice.same_work import find_same_work
 from fencepost.runner.management.advice.waiting_occurrences import find_awaited_run
 from fencepost.runner.management.forms import lost_work
@@ -51,25 +53,25 @@ Span = tuple[int, int]
 
 def caution_reasons_of_run(db: sqlite3.Connection, run: Run) -> CautionReasons:
     """Decide about the rerun or redelivery of a finished run."""
-    return _decide(db, _evidence_of_run(db, run))
+    return _decide_of_run(db, _evidence_of_run(db, run), run)
 
 
 def examine_run(db: sqlite3.Connection, run: Run) -> tuple[CautionReasons, str | None]:
     """Return `caution_reasons_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
     evidence = _evidence_of_run(db, run)
-    return _decide(db, evidence), find_same_work(db, evidence, run)
+    return _decide_of_run(db, evidence, run), find_same_work(db, evidence, run)
 
 
 def caution_reasons_of_cached_run(commit: Commit, run: Run) -> CautionReasons:
     """Return `caution_reasons_of_run` without reading the run's rows again, since a list may have thousands of runs."""
     cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
     evidence = _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
-    return _decide(cache.db, evidence)
+    return _decide_of_run(cache.db, evidence, run)
 
 
 def caution_reasons_besides_attempts(db: sqlite3.Connection, run: Run) -> CautionReasons:
     """Decide about a rerun without regard to the run's own attempts."""
-    return _decide(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False))
+    return _decide_of_run(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False), run)
 
 
 def caution_reasons_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> CautionReasons:
@@ -81,6 +83,21 @@ def caution_reasons_of_attempts(commit: Commit, run: Run, attempts: Sequence[Att
 
 def _decide(db: sqlite3.Connection, evidence: Evidence) -> CautionReasons:
     return caution.decide(_with_rewinds(db, evidence))
+
+
+def _decide_of_run(db: sqlite3.Connection, evidence: Evidence, run: Run) -> CautionReasons:
+    """Decide, and mark the named runs that have other parameters. Only those few are read."""
+    decided = _decide(db, evidence)
+    if not evidence.other_runs:
+        return decided
+    return CautionReasons.of(_compare_params(db, run, each) for each in decided.reasons)
+
+
+def _compare_params(db: sqlite3.Connection, run: Run, reason: ReasonForm) -> ReasonForm:
+    if reason.code != "other_run" or reason.run_id is None or reason.dependants:
+        return reason
+    other = queries.run(db, reason.run_id)
+    return replace(reason, has_other_params=other is not None and have_other_params(db, run, other))
 
 
 def _with_rewinds(db: sqlite3.Connection, evidence: Evidence) -> Evidence:
