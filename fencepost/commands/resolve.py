@@ -68,7 +68,8 @@ def _resolve(arguments: Namespace, shell: Shell) -> Exit:
     if (arguments.first, arguments.last) != (None, None):
         return _resolve_range(decision, arguments, shell)
     if selection.is_bulk(arguments):
-        if arguments.outstanding or "Skipped" in (arguments.state or ()):
+        may_want_skips = arguments.outstanding or "Skipped" in (arguments.state or ())
+        if may_want_skips and not (arguments.one_off or arguments.prefix):  # a skipped job has a run
             shell.warn("filters select only runs; for skipped occurrences without one, give NS/NAME, --from and --to")
         return selection.run_bulk_action("resolve", arguments.state, arguments, shell, decision=decision)
     run_id = resolve_run_for_change(arguments, shell, lambda name: RESOLVE.call(ResolveBody(name, decision)))

@@ -481,7 +481,8 @@ def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
         yield "notify", "note", f"no notification rule covers failures in {', '.join(names)}{more}; {fix}"
     if any(status.notifies_conditions is False for status in statuses):
         fix = f'add a [[notify]] rule with namespace = "*" and on = ["condition"] (see {cite("docs/jobs/notifications.md")})'
-        yield "notify", "note", f"no notification rule receives the cluster's conditions, such as a clock halt; {fix}"
+        examples = "such as outstanding required work or a clock halt"
+        yield "notify", "note", f"no notification rule receives the cluster's conditions, {examples}; {fix}"
 
 
 def _check_management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:

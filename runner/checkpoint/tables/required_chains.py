@@ -1,4 +1,4 @@
-"""Queries of the schedules that declare `required`, and of those that they run after. Other work costs them nothing."""
+"""Queries of required schedules, and of those that they run after. Other work costs them nothing."""
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
@@ -10,17 +10,15 @@ from typing import Final
 from fencepost.runner.checkpoint.states.lateness import DEFAULT_WITHIN_MS
 from fencepost.runner.checkpoint.tables.schema import (
     IS_REQUIRED,
+    IS_REQUIRED_OR_DEFAULT,
     IS_SCHEDULE,
     LISTENS_OF_JOB,
     REQUIRED_WITHIN_S,
     RUNS_AFTER,
 )
 
-REQUIRED_BY_NAME: Final = f"schedules_required WHERE {IS_REQUIRED} AND {IS_SCHEDULE}"
-"""The index for a `NameScan` of required schedules, including deleted ones."""
 
-
-def chains_through(condition: str = "TRUE", *, required: str = IS_REQUIRED) -> str:
+def chains_through(condition: str = "TRUE", *, required: str = IS_REQUIRED_OR_DEFAULT) -> str:
     """Return SQL that defines `chains` for the schedules in the JSON array `:ids` that meet a condition.
 
     It has a row for each of these links and each required schedule that is the link, or runs after it. It reads only the
@@ -45,7 +43,7 @@ def chains_through(condition: str = "TRUE", *, required: str = IS_REQUIRED) -> s
 
 _REQUIRED: Final = f"FROM schedules INDEXED BY schedules_required WHERE {IS_REQUIRED}"
 _STOPPED: Final = (
-    f"{chains_through()} SELECT link_id, namespace || '/' || name FROM chains"
+    "SELECT link_id, namespace || '/' || name FROM chains"
     " WHERE deleted_ms IS NULL AND json_extract(spec, '$.shadow') IS NOT 1 ORDER BY link_id != required_id, 2"
 )
 _SHORTEST_LIMIT: Final = (
@@ -57,10 +55,11 @@ _NEXT_NAMESPACE: Final = (
 )
 
 
-def stopped_by(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> dict[str, list[str]]:
+def stopped_by(db: sqlite3.Connection, schedule_ids: Sequence[str], *, required: str) -> dict[str, list[str]]:
     """Return the names of the required schedules that a pause of each of these schedules stops, by its ID."""
+    query = f"{chains_through(required=required)} {_STOPPED}"
     stopped: dict[str, list[str]] = {}
-    for schedule_id, name in db.execute(_STOPPED, {"ids": json.dumps(schedule_ids)}):
+    for schedule_id, name in db.execute(query, {"ids": json.dumps(schedule_ids)}):
         stopped.setdefault(schedule_id, []).append(name)
     return stopped
 
@@ -68,7 +67,7 @@ def stopped_by(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> dict[str,
 def stopped_work(db: sqlite3.Connection) -> dict[str, list[str]]:
     """Return `stopped_by` for all schedules that are not enabled. It reads every schedule, so only a restore uses it."""
     rows = db.execute(f"SELECT schedule_id FROM schedules WHERE enabled = 0 AND {IS_SCHEDULE}")
-    return stopped_by(db, [schedule_id for (schedule_id,) in rows])
+    return stopped_by(db, [schedule_id for (schedule_id,) in rows], required=IS_REQUIRED_OR_DEFAULT)
 
 
 def shortest_limit_ms(db: sqlite3.Connection) -> int:
@@ -78,7 +77,7 @@ def shortest_limit_ms(db: sqlite3.Connection) -> int:
 
 
 def namespaces(db: sqlite3.Connection) -> list[str]:
-    """Return the namespaces that have a required schedule or retain a required job, in order."""
+    """Return the namespaces that have a schedule, or retain a job, that declares `required`, in order."""
     return sorted({*_namespaces_of_kind(db, 0), *_namespaces_of_kind(db, LISTENS_OF_JOB)})
 
 

@@ -37,12 +37,12 @@ _ALL: Final = f"deleted_ms IS NULL AND {IS_SCHEDULE}"
 PROBLEM: Final = "IIF(troubled_by = 'untold', 'failed', troubled_by)"
 """SQL: a schedule's problem as users see it. `untold` is a failure that a new notification rule has yet to report."""
 _IS_TROUBLED: Final = "troubled_by IS NOT NULL AND enabled = 1"
-_ALL_BY_NAME: Final = f"schedules_by_name WHERE {_ALL}"
+ALL_BY_NAME: Final = f"schedules_by_name WHERE {_ALL}"
 _DISABLED_BY_NAME: Final = f"schedules_disabled WHERE {DISABLED}"
 _TROUBLED_BY_NAME: Final = "schedules_troubled WHERE troubled_by IS NOT NULL"
 _SELECT_UNHEALTHY: Final = ("namespace, name, schedule_id", "enabled AND deleted_ms IS NULL")
 _SOURCES: Final[dict[Only | None, tuple[str, str]]] = {
-    None: (_ALL_BY_NAME, "TRUE"),
+    None: (ALL_BY_NAME, "TRUE"),
     "disabled": (_DISABLED_BY_NAME, "TRUE"),
     "troubled": (_TROUBLED_BY_NAME, f"{_IS_TROUBLED} AND {_ALL}"),
 }
@@ -99,7 +99,7 @@ def page(
         rules: list notification rules instead.
     """
     # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
-    rows = f"schedules WHERE {IS_RULE} AND deleted_ms IS NULL" if rules else f"schedules INDEXED BY {_ALL_BY_NAME}"
+    rows = f"schedules WHERE {IS_RULE} AND deleted_ms IS NULL" if rules else f"schedules INDEXED BY {ALL_BY_NAME}"
     remaining, values = page_condition(namespaces, after)
     found = f"SELECT {SCHEDULE_COLUMNS} FROM {rows} AND {remaining} ORDER BY namespace, name LIMIT ?"
     return map(listed_schedule_of, db.execute(found, (*values, limit)).fetchall())
@@ -159,7 +159,7 @@ def scan_unhealthy(namespaces: Collection[str] | None, limit: int) -> Sliced[lis
 
 
 def all_by_name(namespaces: Collection[str] | None) -> NameScan:
-    return NameScan(_ALL_BY_NAME, namespaces)
+    return NameScan(ALL_BY_NAME, namespaces)
 
 
 def unhealthy_by_name(namespaces: Collection[str] | None) -> NameScan:

@@ -121,7 +121,7 @@ def _notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]]
         seen.add(full_name)
         namespace, name = full_name
         row = queries.schedule_named(db, namespace, name)
-        if row is not None and row.spec.required and not row.spec.shadow:
+        if row is not None and row.spec.is_required and not row.spec.shadow:
             stopped.append(row.spec.qualified_name)
         waiting += [(namespace, each) for each in queries.dependants_of(db, namespace, name)]
     if not stopped:

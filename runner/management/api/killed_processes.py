@@ -13,8 +13,8 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_LISTED
 from fencepost.models.conditions import KilledProcessesForm
 from fencepost.runner.checkpoint.tables import slices
-from fencepost.runner.checkpoint.tables.required_chains import REQUIRED_BY_NAME
-from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED, IS_SCHEDULE, KILLED_PROCESSES
+from fencepost.runner.checkpoint.tables.schedule_lists import ALL_BY_NAME
+from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED_OR_DEFAULT, IS_SCHEDULE, KILLED_PROCESSES
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, NameScan, Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 
@@ -29,7 +29,8 @@ _LATER_RESULT: Final = (
 _KILLED: Final = f"""
     SELECT schedules.namespace, name, attempts.run_id, killed_processes
     FROM json_each(?) CROSS JOIN schedules ON schedule_id = value CROSS JOIN attempts ON attempts.run_id = ({_LATEST_SUCCESS})
-    WHERE {IS_REQUIRED} AND {IS_SCHEDULE} AND deleted_ms IS NULL AND {KILLED_PROCESSES} AND NOT EXISTS ({_LATER_RESULT})
+    WHERE {IS_REQUIRED_OR_DEFAULT} AND {IS_SCHEDULE} AND deleted_ms IS NULL
+        AND {KILLED_PROCESSES} AND NOT EXISTS ({_LATER_RESULT})
         AND attempts.n = (SELECT MAX(n) FROM attempts AS its WHERE its.run_id = attempts.run_id AND its.state = 'Succeeded')"""
 _NEXT_ATTEMPTS: Final = (
     "SELECT run_id, n, schedule_id FROM attempts INDEXED BY attempts_that_killed CROSS JOIN runs USING (run_id)"
@@ -67,7 +68,7 @@ def _from_attempts(namespaces: Collection[str] | None) -> Sliced[list[KilledProc
 
 
 def _from_schedules(namespaces: Collection[str] | None) -> Sliced[list[KilledProcessesForm]]:
-    found, scan = list[KilledProcessesForm](), NameScan(REQUIRED_BY_NAME, namespaces)
+    found, scan = list[KilledProcessesForm](), NameScan(ALL_BY_NAME, namespaces)
     while not scan.is_done and len(found) <= MAX_LISTED:
         db = yield
         found += _among(db, [schedule_id for (schedule_id,) in scan.select(db, "schedule_id")])

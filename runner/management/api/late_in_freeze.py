@@ -13,7 +13,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.tables import coverage, queries, required_chains, time_jumps
-from fencepost.runner.checkpoint.tables.schema import IS_DEFINED_SCHEDULE
+from fencepost.runner.checkpoint.tables.schema import IS_DEFINED_SCHEDULE, IS_REQUIRED
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced, batches
 from fencepost.runner.management.forms.due_times import unplanned_runs
 
@@ -24,7 +24,9 @@ _DEFINED_AFTER: Final = (
     "SELECT definition_revision, schedule_id FROM schedules INDEXED BY schedules_by_definition"
     f" WHERE {IS_DEFINED_SCHEDULE} AND (definition_revision, schedule_id) > (?, ?) ORDER BY 1, 2 LIMIT {CALENDARS_PER_SLICE}"
 )
-_REQUIRED_BELOW: Final = f"{required_chains.chains_through()} SELECT DISTINCT required_id, within_ms FROM chains"
+_REQUIRED_BELOW: Final = (
+    f"{required_chains.chains_through(required=IS_REQUIRED)} SELECT DISTINCT required_id, within_ms FROM chains"
+)
 _NAMES: Final = "SELECT namespace, name, schedule_id FROM json_each(?) CROSS JOIN schedules ON schedule_id = value"
 _REWINDS: Final = "SELECT from_ms, to_ms FROM time_jumps WHERE to_ms < from_ms"
 

@@ -32,7 +32,7 @@ from fencepost.runner.checkpoint.tables import (
 from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
-from fencepost.runner.checkpoint.tables.schema import IS_REQUIRED_OR_DEFAULT, JOB_RUN, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.forms import due_times
@@ -69,7 +69,7 @@ def _has_old_run(schedule_id: str, due_ms: str) -> str:
     return f"(EXISTS ({by_id}) OR EXISTS ({_early_runs(schedule_id, due_ms)}))"
 
 
-_CHAINS: Final = chains_through(_has_old_run("value", ":now - :shortest"), required=IS_REQUIRED_OR_DEFAULT)
+_CHAINS: Final = chains_through(_has_old_run("value", ":now - :shortest"))
 _SUSPECTS: Final = (
     f"{_CHAINS} SELECT DISTINCT namespace, name, required_id"
     f" FROM chains WHERE {_has_old_run('link_id', ':now - within_ms')}"

@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.tables import (
     slices,
     stalls,
 )
-from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
+from fencepost.runner.checkpoint.tables.schema import FACT_NAME, IS_REQUIRED, PAUSED
 from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -131,7 +131,7 @@ def scan_paused(namespaces: Collection[str] | None, now_ms: int, limit: int = sy
         db = yield
         rows = scan.select(db, _PAUSE_COLUMNS, _PAUSED_BY, {"at": now_ms - LONG_PAUSE_MS})
         ids = [schedule_id for _, _, schedule_id, _, _ in rows]
-        stopped = required_chains.stopped_by(db, ids) if ids else {}
+        stopped = required_chains.stopped_by(db, ids, required=IS_REQUIRED) if ids else {}
         for namespace, name, schedule_id, paused_ms, has_expect in rows:
             since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
             form = PausedForm(f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, []))

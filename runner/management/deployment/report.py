@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review,
 from fencepost.runner.management.advice.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, Level
+from fencepost.runner.management.deployment.required_defaults import describe_new_defaults
 from fencepost.runner.management.deployment.wording import describe
 from fencepost.runner.management.forms.advice import Advice, Offer
 from fencepost.runner.management.forms.deployment_text import describe_refused, explain_refused_findings
@@ -119,7 +120,9 @@ class Report:
         findings = self._current(self._at_level(Level.NOTE))
         notes = [describe(each, offer, self.context.commit.head.restored_ms) for each in findings[:MAX_NOTES]]
         omitted = len(findings) - len(notes)
-        return [*notes, f"further notes omitted: {omitted:,}"] if omitted else notes
+        if omitted:
+            notes.append(f"further notes omitted: {omitted:,}")
+        return notes + describe_new_defaults(self.context.commit.tables, self.context.op, self.context.plan)
 
     def _current(self, findings: Iterable[Finding]) -> list[Finding]:
         now_ms = self.context.commit.now_ms

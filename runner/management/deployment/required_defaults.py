@@ -3,10 +3,12 @@
 import sqlite3
 from collections.abc import Iterator
 from functools import cache
+from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.models.wording import abbreviate
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream, with_current_upstreams
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
@@ -14,6 +16,11 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+
+_NEW_DEFAULT: Final = {
+    True: "this makes work required by default, so its failures stay outstanding unless it sets `required = false`",
+    False: "this makes work too frequent to be required by default, so a success hides its earlier failures",
+}
 
 
 def without_opt_outs(op: Apply) -> Apply:
@@ -50,6 +57,20 @@ def with_required_defaults(db: sqlite3.Connection, op: Apply, plan: Deployment) 
         if default != bool(row.spec.required_by_default):
             changed[row.schedule_id] = default
     return replace(op, schedules=tuple(specs), required_defaults=changed or UNSET)
+
+
+def describe_new_defaults(db: sqlite3.Connection, op: Apply, plan: Deployment) -> list[str]:
+    """Name the stored schedules whose default changes what applies. The apply lists them as unchanged, or not at all."""
+    if not (defaults := op.required_defaults):
+        return []
+    specs = {row.schedule_id: spec for spec in op.schedules if (row := plan.live_row(spec)) is not None}
+    specs |= {row.schedule_id: row.spec for row in schedule_lists.by_id(db, [*defaults.keys() - specs.keys()])}
+    notes = []
+    for default, text in _NEW_DEFAULT.items():
+        changed = (specs[schedule_id] for schedule_id, new in defaults.items() if new is default)
+        if names := sorted(spec.qualified_name for spec in changed if spec.required is UNSET):
+            notes.append(f"{text}: {abbreviate(names)}")
+    return notes
 
 
 def _omitted_dependants(db: sqlite3.Connection, upstreams: list[Schedule], plan: Deployment) -> Iterator[Schedule]:

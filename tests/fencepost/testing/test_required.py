@@ -128,6 +128,17 @@ def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
     assert client.submit("pay", namespace="shop", id="b", required=True).warnings == ()
 
 
+def test_a_caller_that_has_not_imported_the_task_gets_the_safe_defaults(client, monkeypatch):
+    flaky_task(required=False, idempotent=True)
+    client.advance()
+    monkeypatch.setattr(task_policy, "_policies", {})
+    job = client.submit("pay", **JOB)
+    (warning,) = job.warnings
+    assert "the setting `required` and setting `idempotent` that task pay declares will not apply" in warning
+    assert job.wait().outstanding
+    assert job.status().idempotent is not True
+
+
 def test_the_setting_of_a_task_must_be_a_boolean():
     with pytest.raises(TypeError, match="required must be True, False or None, not 'yes'"):
         fencepost.task("pay", required="yes")

@@ -5,6 +5,7 @@ from msgspec import convert
 
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables.required_chains import stopped_work
 from fencepost.runner.checkpoint.tables.slices import batches
 from fencepost.runner.management.api.late_search import MAX_OLD_RUNS
 from fencepost.runner.management.definitions.required import is_required_by_default
@@ -85,7 +86,12 @@ async def test_dependants_follow_the_calendar_of_their_chain_and_not_its_declara
 async def test_a_new_frequency_changes_the_default_of_dependants_that_the_apply_omits():
     site = await site_with(plain("load", **DAILY), plain("check", after="load"), plain(after="check"))
     assert await required_names(site) == ["check", "load", "payout"]
-    await site.post("/v1/apply", {"schedules": [plain("load", **HOURLY)]}, force="true")
+    hourly = {"schedules": [plain("load", **HOURLY)]}
+    preview = await site.post("/v1/apply", hourly, dry_run="true", force="true")
+    note = (await site.post("/v1/apply", hourly, force="true"))["definition_notes"][-1]
+    assert "too frequent to be required by default" in note
+    assert note.endswith(": demo/check, demo/load, demo/payout")
+    assert note in preview["definition_notes"]
     assert await required_names(site) == []
     await site.apply(plain("fetch", **DAILY, renamed_from="load"))
     assert await required_names(site) == ["check", "fetch", "payout"]
@@ -132,6 +138,9 @@ async def test_the_first_apply_after_the_upgrade_changes_only_the_future():
     runs_before = site.run_ids()
     result = await site.post("/v1/apply", {"schedules": schedules}, strict="true")
     assert (outcomes(result), result.get("warnings")) == (["unchanged", "unchanged"], None)
+    assert result["definition_notes"][-1].startswith("this makes work required by default")
+    assert result["definition_notes"][-1].endswith(": demo/payout, demo/receipt")
+    assert "required by default" not in str(await site.apply(*schedules))
     assert (await site.items(), site.run_ids()) == ([], runs_before)
     site.fail(site.due(1_441))
     assert sorted(await site.summary()) == [("payout", 1_441, 1, "exit"), ("receipt", 1_441, 1, "not_succeeded")]
@@ -226,6 +235,37 @@ async def test_a_long_pause_of_work_that_is_required_by_default_does_not_page():
     assert "pause_overdue" not in names
 
 
+@pytest.mark.parametrize("verb", ["disable", "delete"])
+async def test_a_stop_names_the_work_that_is_required_by_default(verb):
+    site = await site_with(plain(**DAILY), plain("tick", **HOURLY), plain("sweep", **DAILY, required=False))
+    notes = [(await site.named(f"/v1/{verb}", name)).get("notes") for name in ("payout", "tick", "sweep")]
+    assert notes == [
+        ["this stops required work, whose further occurrences will not be outstanding: demo/payout"],
+        None,
+        None,
+    ]
+
+
+async def test_a_restore_lists_the_paused_work_that_is_required_by_default():
+    site = await site_with(plain(**DAILY), plain("tick", **HOURLY))
+    for name in ("payout", "tick"):
+        await site.named("/v1/disable", name)
+    assert list(stopped_work(site.db).values()) == [["demo/payout"]]
+
+
+@pytest.mark.parametrize(("declared", "is_noted"), [({}, True), ({"required": False}, False)], ids=str)
+async def test_an_excluded_date_of_weekly_work_is_noted(declared, is_noted):
+    result = await Site().apply(plain(cron="0 6 * * fri", exclude=["2026-12-25"], **declared))
+    assert ("it has no run on 2026-12-25" in str(result)) is is_noted
+
+
+async def test_status_lists_the_killed_processes_of_an_older_worker():
+    site = await site_with(plain(every_s=86_400, origin=Site().at(1)))
+    run_id = site.launch(site.due(1))
+    site.report(run_id, succeeded=True, reason=None, exit_code=0, ended_ms=site.clock.now_ms, killed_processes=1)
+    assert [each["run_id"] for each in (await site.get("/v1/status"))["killed_processes"]] == [run_id]
+
+
 async def late_names(site, after_ms):
     site.clock.now_ms += after_ms
     return sorted(each["name"] for each in (await site.get("/v1/status"))["late"])
@@ -316,5 +356,6 @@ async def test_the_command_that_status_prints_closes_all_failures_of_a_queue():
     site.fail((await site.post("/v1/jobs", JOB | {"id": "other", "call": {"task": "mail"}}))["run_id"])
     assert {each["state"] for each in await site.items()} == {"Failed", "Quiesced"}
     (command,) = (line for line in (await site.cli("status")).out.splitlines() if "resolve --namespace" in line)
-    assert (await site.cli(command.strip().replace("TEXT", "stale"))).code == 0
+    printed = await site.cli(command.strip().replace("TEXT", "stale"))
+    assert (printed.code, "filters select only runs" in printed.err) == (0, False)
     assert [each["job_id"] for each in await site.items()] == ["other"]

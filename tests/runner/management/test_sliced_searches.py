@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import slices
-from fencepost.runner.checkpoint.tables.required_chains import REQUIRED_BY_NAME
+from fencepost.runner.checkpoint.tables.schedule_lists import ALL_BY_NAME
 from fencepost.runner.management.api import killed_processes
 from fencepost.runner.management.api.run_totals import scan_pending
 from tests.support.large_site import large_site, name_of
@@ -19,7 +19,7 @@ async def test_a_name_scan_reads_each_row_once_in_order(namespaces):
     site = await site_with(*(schedule(name) | {"namespace": namespace} for namespace, name in names))
     for rows in (1, 3, 4, 12, 13):
         for after in [("", ""), *names]:
-            search = slices.NameScan(REQUIRED_BY_NAME, namespaces, after, rows).first(99, "namespace, name")
+            search = slices.NameScan(ALL_BY_NAME, namespaces, after, rows).first(99, "namespace, name")
             expected = [each for each in names if each > after and (namespaces is None or each[0] in namespaces)]
             assert slices.complete(site.db, search) == expected
 

@@ -4,6 +4,8 @@ from collections.abc import Generator, Iterable
 from datetime import date
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.manual import cite
 from fencepost.runner.calendar import Timing
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
@@ -18,6 +20,7 @@ from fencepost.runner.management.definitions.notes.coming_year import (
 )
 from fencepost.runner.management.definitions.notes.month_days import format_months, is_monthly
 from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.management.definitions.shift import check_shiftable
 from fencepost.runner.schedule_spec import Cron, Every, ScheduleSpec
 
@@ -27,11 +30,12 @@ _MIN_INTERVAL_S: Final = 6 * DAY_S
 
 
 def find_excluded_dates(spec: ScheduleSpec, timing: Timing, from_ms: int) -> Generator[None, None, list[str]]:
-    """Return the note, if any. It names dates for a payment, and for other monthly work the months without a run."""
+    """Return the note, if any. It names dates for a payment or required work, and months for other monthly work."""
     if timing.exclusions == NO_EXCLUSIONS or spec.shift:
         return []
     triggers = [each.trigger for each in split_triggers(timing)]
-    if spec.idempotent is False or spec.required is True:
+    is_required = is_required_by_default(spec, lambda _: None) if spec.required is UNSET else spec.required
+    if spec.idempotent is False or is_required:
         if any(_is_frequent(each, local_date(from_ms, timing)) for each in triggers):
             return []  # this spares most schedules the walk
         return _describe_dates(spec, (yield from walk_coming_year(timing, from_ms)))
