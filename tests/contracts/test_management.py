@@ -19,6 +19,7 @@ from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import defined_components, referenced_components, resolved, validation_errors
 from tests.support.management import OPERATOR
+from tests.support.required import Site
 
 YAML = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
 DOCUMENT = document()
@@ -75,7 +76,20 @@ def test_documented_parameters_match_the_server() -> None:
             error = refusal(method, path, {"?": ""}, json.dumps(BODIES.get(path)).encode()) or ""
             taken = re.search(r"^The query parameter '\?' is unknown; \S+ takes (.*)\.$", error)
             assert taken is not None, (path, error)
-            assert set(parameters(operation, "query")) == set(taken[1].split(", ")) - {"none"}, path
+            assert set(own_parameters(operation)) == set(taken[1].split(", ")) - {"none"}, path
+
+
+def own_parameters(operation: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return the query parameters that a route's parser receives. The one of all routes is checked before that."""
+    found = parameters(operation, "query")
+    del found["min_version"]
+    return found
+
+
+async def test_the_documented_limits_of_min_version_are_enforced() -> None:
+    schema = DOCUMENT["components"]["parameters"]["min_version"]["schema"]
+    for value, is_right in values(schema).items():
+        assert (await Site().voter.ask("GET", "/v1/workers", min_version=value)).status == (200 if is_right else 400)
 
 
 def values(schema: dict[str, Any]) -> dict[str, bool]:
@@ -97,7 +111,7 @@ def values(schema: dict[str, Any]) -> dict[str, bool]:
 def test_documented_parameter_limits_are_enforced() -> None:
     looked = set()
     for method, path, operation in operations():
-        stated = parameters(operation, "query")
+        stated = own_parameters(operation)
         needed = {
             name: "a/b" if name == "names" else each["schema"].get("enum", ["2026-12-01T00:00:00Z"])[0]
             for name, each in stated.items()

@@ -51,7 +51,9 @@ def test_a_monthly_trigger_is_searched_about_once_for_each_month(run_steps, trig
     specs = [spec(*(f"{n} {hour} 5 * *" for hour in range(triggers)), name=f"pay{n}") for n in range(3)]
     notes, searches = run_steps(collect_notes(specs, {}, NOW_MS))
     assert len(notes) == (1 if triggers == 1 else 3)  # with several times of day, each names its own
-    assert all("no run in 2027-06, 2027-09, 2027-12, because" in note for note in notes)
+    # With one time of day it is required by default, and the note has dates.
+    omitted = "on 2027-06-05, 2027-09-05, 2027-12-05" if triggers == 1 else "in 2027-06, 2027-09, 2027-12"
+    assert all(f"no run {omitted}, because" in note for note in notes)
     assert sum(searches) <= 3 * triggers * 20
     assert max(searches) <= 10
 
@@ -73,7 +75,10 @@ def test_the_search_for_a_long_wait_passes_each_time_of_a_trigger_once(run_steps
 
 
 def test_the_note_on_expect_is_omitted_when_its_budget_runs_out(run_steps, monkeypatch):
-    specs = [spec(f"{n} 9 * * wed", name=f"pay{n}", exclude=["2027-12-01"], expect_s=8 * DAY_S) for n in range(20)]
+    specs = [
+        spec(f"{n} 9 * * wed", name=f"pay{n}", exclude=["2027-12-01"], expect_s=8 * DAY_S, required=False)
+        for n in range(20)
+    ]
     assert len(run_steps(collect_notes(specs[:1], {}, NOW_MS))[0]) == 1
     monkeypatch.setattr(expect, "MAX_SEARCHES_IN_ALL", 100)
     notes, searches = run_steps(collect_notes(specs, {}, NOW_MS))
