@@ -50,8 +50,8 @@ def notes(**settings):
         ("0 9 1W,2W * *", {}, "once in 2027-01, 2027-05, 2027-08, 2027-10, where"),
         ("0 9 20W * *", {"start": "2027-03-20"}, "no run for 2027-03-20, because W moves it to 2027-03-19"),
         ("0 9 20W * *", {"end": "2027-06-20T23:59"}, "no run for 2027-06-20, because W moves it to 2027-06-21"),
-        ("0 9 1 * *", WEEKENDS, "no run in 2027-05, 2027-08, 2028-01, because"),
-        ("0 0 1 * *", WEEKENDS | {"timezone": "Pacific/Auckland"}, "no run in 2027-05, 2027-08, 2028-01, because"),
+        ("0 9 1 * *", WEEKENDS | {"required": False}, "no run in 2027-05, 2027-08, 2028-01, because"),
+        ("0 0 1 * *", WEEKENDS | {"timezone": "Pacific/Auckland"}, "no run on 2027-05-01, 2027-08-01, 2028-01-01,"),
     ],
 )
 def test_a_calendar_that_surprises_is_noted(cron, settings, text):
