@@ -166,7 +166,9 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
             first, *dependants = self._releases[-1].names
             for account in reversed(dependants):
                 await self._command("enable", self._name_of(account))
-            await self._command("enable", self._name_of(first), *["--catch-up"] * catches_up)
+            outcome = await self._command("enable", self._name_of(first), *["--catch-up"] * catches_up)
+            if catches_up and not outcome.succeeded:  # it would repeat a manual run
+                await self._command("enable", self._name_of(first))
             self._is_paused = False
             self.oracle.resumed()
 
