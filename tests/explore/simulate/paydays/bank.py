@@ -4,6 +4,7 @@ from collections import Counter
 from copy import copy
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
+from itertools import takewhile
 from typing import NamedTuple
 
 from tests.explore.simulate.careless.timetable import period_of
@@ -71,8 +72,7 @@ class Bank:
         self._created_at = None
         self._excused = set()  # dates that a pause covered
         self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
-        self._added_behind = frozenset()  # dates that an edit added when they, or later ones, had fallen due
-        self._left_out = frozenset()  # those of them that were excluded when `shift` was added
+        self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
         self._restores = []  # the time of each, and the position in `_history` of the file in its backup
 
     def launches(self):
@@ -137,14 +137,14 @@ class Bank:
     def deploying(self):
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
-        names = ("_forecast", "_debts", "_history", "_excused", "_retimed", "_added_behind", "_left_out")
+        names = ("_forecast", "_debts", "_history", "_excused", "_retimed", "_left_out")
         saved = {name: copy(getattr(self, name)) for name in names}
         return lambda: vars(self).update(saved)
 
     def deployed(self, terms):
         """Record an apply, and return the paydays that it moves into the past."""
         now, forecast = self._now(), self._forecast
-        former = forecast.terms or terms
+        former, doubted_until = forecast.terms or terms, self._doubted_until()
         self._history.append(terms)
         self._created_at = self._created_at or now
         is_retimed = not terms.has_times_of(former)
@@ -160,14 +160,13 @@ class Bank:
         forecast.deploy(terms, now, self._debts.keys(), self._doubted_until())
         added = forecast.coming.keys() - before.keys()
         last_due = max([*self._debts, *self._excused], default=date.min)
-        self._added_behind |= {day for day in added if day <= last_due or forecast.coming[day].due <= now}
-        self._left_out |= {day for day in added & self._added_behind if day <= unshifted_until}
+        self._left_out |= {day for day in added if day <= min(unshifted_until, last_due)}
         if is_retimed:
             self._note_retiming(before)
         end = (forecast.pause and forecast.pause.until) or now
         due = [each for each in forecast.coming.values() if each.due <= now and not forecast.is_covered(each, end)]
         self._advance(is_late=True)
-        return [each for each in due if each.day in before and before[each.day].due > now]
+        return [each for each in due if each.day > doubted_until and before.get(each.day, each).due > now]
 
     def _note_retiming(self, before):
         """The period that the former trigger has served may last until its next occurrence that is not excluded."""
@@ -319,7 +318,7 @@ class Bank:
             self._report(f"a backfill from before the creation paid a date twice without a warning: {day}")
         listed = {(item.account, day) for item in outstanding for day in self._days_of(item)}
         for day, debt in self._debts.items():
-            if not self._is_owed(day):
+            if day in self._left_out or self._repeats_period(day, listed):
                 continue
             if debt.must_start and not self._has_launch_in_period(day):
                 self._report(f"a payday did not start on its day: {debt}")
@@ -331,13 +330,12 @@ class Bank:
         for item in outstanding:
             self._check_listed(item)
 
-    def _is_owed(self, day):
-        """A date that an edit adds behind another is not owed if its period has a payday already, or predates `shift`."""
-        if day not in self._added_behind:
-            return True
+    def _repeats_period(self, day, listed):
+        """Return whether a date is one of the first after a retiming, and its period had a payday before that."""
         per = self._history[-1].per
-        others = (self._debts.keys() - self._added_behind) | self._excused
-        return day not in self._left_out and all(period_of(per, each) != period_of(per, day) for each in others)
+        earlier = [*takewhile(lambda each: each != day, self._debts), *self._excused]
+        earlier += [each for account, each in listed if account == PAYROLL and each < day]
+        return day in self._retimed and any(period_of(per, each) == period_of(per, day) for each in earlier)
 
     def _check_listed(self, item):
         """Check that an outstanding item has no occurrence that is paid or excused, unless a restore hides that."""
