@@ -6,6 +6,7 @@ from itertools import chain, compress
 from operator import ne
 from types import MappingProxyType
 from typing import Annotated, Final, Literal, NamedTuple, TypeAlias
+from urllib.parse import quote, unquote
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
@@ -162,11 +163,40 @@ class NamedDates(Struct, frozen=True):
 FullName: TypeAlias = tuple[str, str]
 
 
+_IMPLICIT: Final = "@"
+"""Begins the set name that stands for a file or module. No `--set` can contain it."""
+
+
 class AppliedBy(NamedTuple):
-    """A definition's source: what last applied it, and may therefore prune it."""
+    """A definition's source: what last declared it, and may therefore prune it.
+
+    Attributes:
+        set_name: a named set, or the implicit set of a file or module. None if the definition belongs to nobody.
+    """
 
     kind: Source
     set_name: str | None
+
+    @classmethod
+    def implicit(cls, kind: Source, name: str) -> "AppliedBy":
+        """Return the source of a file or module. Its name is quoted, because `former_names` has spaces and colons."""
+        return cls(kind, _IMPLICIT + quote(name, safe=""))
+
+    @property
+    def implicit_name(self) -> str | None:
+        """The name of the file or module, if the set is an implicit one."""
+        if self.set_name is None or not self.set_name.startswith(_IMPLICIT):
+            return None
+        return unquote(self.set_name.removeprefix(_IMPLICIT))
+
+    @property
+    def named_set(self) -> str | None:
+        return self.set_name if self.implicit_name is None else None
+
+    @property
+    def lineage(self) -> "AppliedBy":
+        """The source without the name of a file or module. A rollback may come from one that had another name."""
+        return AppliedBy(self.kind, self.named_set)
 
 
 class ScheduleSpec(Struct, frozen=True):

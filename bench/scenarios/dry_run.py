@@ -31,8 +31,9 @@ TARGETS: Final = {DURATION: at_most(0.333)}
 def run(folder: Path, rounds: int, builds: Sequence[Build]) -> None:
     """Print each build's cost of the same dry run; raise `Failed` unless all print the same bytes."""
     hour = (datetime.now(UTC).hour + 12) % 24  # nothing falls due during the measurement
-    stored = _write_schedules(folder / "stored.toml", hour, "v1")
-    edited = _write_schedules(folder / "edited.toml", hour, "v2")
+    (folder / "edited").mkdir(parents=True)
+    stored = _write_schedules(folder / "schedules.toml", hour, "v1")
+    edited = _write_schedules(folder / "edited" / "schedules.toml", hour, "v2")
     outputs: set[bytes] = set()
     with ExitStack() as clusters:
         measurements = {}

@@ -1726,8 +1726,8 @@ paths:
       - name: prune
         in: query
         required: false
-        description: Also delete the definitions of the same source and set that the body omits, in the namespaces
-          that it uses. With only `source=file` and no `set`, delete all that belong to no named set.
+        description: Also delete the definitions of the same source that the body omits, in the namespaces that
+          it uses. It needs `set`, or the body's `sources`.
         schema:
           type: boolean
           default: false
@@ -3556,6 +3556,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/required_because'
       - $ref: '#/components/parameters/key_of_change'
+      - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
         required: true
@@ -5275,12 +5276,20 @@ components:
           maxItems: 1000
         withdrawn:
           description: without `prune`, the NAMESPACE/NAME of schedules that the caller no longer declares and will
-            disable, as `dev` does. They are renamed and checked as if they were pruned, but are not deleted.
+            disable, as `dev` does. They are renamed and checked as if they were pruned, but are not deleted. If
+            it is present, even if empty, omitting another of the caller's schedules is a warning instead of a refusal.
           type: array
           items:
             type: string
             pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?/[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           maxItems: 1100
+        sources:
+          description: without `set`, the files and modules that own the definitions. Any other definition is edited
+            by name.
+          type: array
+          items:
+            $ref: '#/components/schemas/SourceBody'
+          maxItems: 1000
     AttemptForm:
       description: Summary of an attempt.
       type: object
@@ -10970,6 +10979,9 @@ components:
           - client
           - code
           - file
+        source_name:
+          description: the file or module that it belongs to, if it has no set.
+          type: string
         set:
           description: the name of its set, if it has one.
           type: string
@@ -11335,6 +11347,31 @@ components:
         action:
           description: that backfill, with its caution.
           $ref: '#/components/schemas/ActionForm'
+    SourceBody:
+      description: A file or module of an apply.
+      type: object
+      required:
+      - kind
+      - name
+      additionalProperties: false
+      properties:
+        kind:
+          enum:
+          - code
+          - file
+        name:
+          description: the base name of the file, or the name of the module.
+          type: string
+          maxLength: 255
+          minLength: 1
+        definitions:
+          description: the NAMESPACE/NAME of the schedules and notification rules that it declares.
+          type: array
+          items:
+            type: string
+            pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?/[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+          maxItems: 1100
+          default: []
     SpanForm:
       description: Occurrence counts for one time bucket.
       type: object

@@ -15,7 +15,7 @@ EXAMPLES: Final = (
     "docs recovery",
     "docs reference/cli#exit-codes",
     "apply -f schedules.toml --dry-run",
-    "apply -f billing.toml -f reports.toml --set billing --prune",
+    "apply -f billing.toml -f reports.toml --prune",
     "schedules",
     "next '30 2 * * *' --tz Europe/Berlin --explain",
     "enable billing/payout --catch-up",

@@ -43,12 +43,27 @@ class _Status(msgspec.Struct):
 def exchange(selector: VoterSelector, request: Request) -> Steps[Response | None]:
     """Yield a request and return its response. Raises NotSent if the voter is too old."""
     if request.voter in selector.checked_urls or request.target.startswith(_UNCHECKED_PATHS):
-        return _with_upgrade_hint((yield request))
+        return (yield from _send_supported(request))
     response = yield replace(request, has_min_version=True)
     if response is not None and _rejects_min_version(response):  # this refusal is not stored under the request's key
         yield from _check_status(selector, request)
-        response = yield request
+        return (yield from _send_supported(request))
     return _with_upgrade_hint(response)
+
+
+def _send_supported(request: Request) -> Steps[Response | None]:
+    """Send a request to a voter that may run 0.11.0. Its cluster version records no `sources`, so an apply omits them."""
+    response = yield request
+    if response is not None and _rejects_sources(response):
+        body = msgspec.json.decode(request.body, type=dict[str, msgspec.Raw])
+        body.pop("sources", None)
+        response = yield replace(request, body=msgspec.json.encode(body))
+    return _with_upgrade_hint(response)
+
+
+def _rejects_sources(response: Response) -> bool:
+    refusal = "Invalid request body: Object contains unknown field `sources`"
+    return response.status == HTTPStatus.BAD_REQUEST and response.problem.detail.startswith(refusal)
 
 
 def _rejects_min_version(response: Response) -> bool:

@@ -38,17 +38,18 @@ _SIGNS: Final = {"-": Bad, "+": Good}
 
 def register(commands: Commands) -> None:
     apply = add_change(commands, "apply", "Create or update schedules from files or code, atomically.", _apply)
-    several = "schedule file, or - for standard input; repeat to apply several files as one set"
+    several = "schedule file, or - for standard input; repeat to apply several files together"
     apply.add_argument("-f", "--file", type=Path, action="append", default=[], metavar="FILE", help=several)
     add_declarations_option(apply)
     apply.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them; exit with 10 if there are any"
     )
-    description = "name of this deployment's definitions, which only an apply with the same name prunes"
+    description = (
+        "name of the set that owns these definitions (default: each belongs to its file's base name or module)"
+    )
     apply.add_argument("--set", type=_name, metavar="NAME", help=description)
     description = (
-        "also delete what this set applied before and now omits, in the namespaces that it uses; files without --set"
-        " delete every schedule and notification rule there that belongs to no named set"
+        "also delete what this set, file or module applied before and now omits, in the namespaces that it uses"
     )
     apply.add_argument("--prune", action="store_true", help=description)
     description = "also prune this namespace, to delete its last schedule; repeatable"
@@ -85,6 +86,8 @@ def _load_and_note(arguments: Namespace, shell: Shell) -> bytes:
     """Return the definitions as JSON, after printing the notes that the cluster cannot give."""
     body = load_sources(arguments.file, arguments.tasks, allow_empty=bool(arguments.namespace))
     _print_notes(notes_on_sources(body, arguments.tasks), shell)
+    if arguments.set:  # the names of its files may then vary, even between the tries of one key
+        body = msgspec.structs.replace(body, sources=msgspec.UNSET)
     return msgspec.json.encode(body)
 
 
@@ -94,16 +97,18 @@ def _print_notes(notes: Sequence[str], shell: Shell) -> None:
         shell.warn(f"note: {note}")
 
 
-def _source_options(arguments: Namespace) -> dict[str, str | int | None]:
+def _source_options(arguments: Namespace, shell: Shell) -> dict[str, str | int | None]:
     declared = len(declared_entries()) if arguments.tasks else None
     options = api.source_query(declared, has_files=bool(arguments.file))
+    if shell.body and not arguments.set:
+        options = {"source": "client"}  # no later apply of code is expected to declare these
     namespaces = ",".join(arguments.namespace) or None
     return options | {"set": arguments.set, "prune": arguments.prune, "namespaces": namespaces}
 
 
 def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
     """Send the definitions with their source. The cluster prunes in the same change."""
-    options = _source_options(arguments) | {"strict": arguments.strict}
+    options = _source_options(arguments, shell) | {"strict": arguments.strict}
     preview = api.preview_apply(body, force=arguments.force).with_query(**options)
     if arguments.dry_run:
         client = replace(shell.client, allow_stale=False) if arguments.prune else shell.client

@@ -255,6 +255,19 @@ class PoolBody(Struct, frozen=True, forbid_unknown_fields=True):
     limit: Annotated[int, Meta(ge=0)]
 
 
+class SourceBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """A file or module of an apply.
+
+    Attributes:
+        name: the base name of the file, or the name of the module.
+        definitions: the NAMESPACE/NAME of the schedules and notification rules that it declares.
+    """
+
+    kind: Literal["code", "file"]
+    name: Annotated[str, Meta(min_length=1, max_length=255)]
+    definitions: Annotated[tuple[QualifiedName, ...], Meta(max_length=MAX_SCHEDULES + MAX_RULES)] = ()
+
+
 class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged unless it prunes.
 
@@ -263,7 +276,9 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
         checked_tasks: tasks whose arguments the caller has checked against the code that it is deploying. If the
             connected workers reject them, that is a warning instead of a refusal.
         withdrawn: without `prune`, the NAMESPACE/NAME of schedules that the caller no longer declares and will disable,
-            as `dev` does. They are renamed and checked as if they were pruned, but are not deleted.
+            as `dev` does. They are renamed and checked as if they were pruned, but are not deleted. If it is present, even
+            if empty, omitting another of the caller's schedules is a warning instead of a refusal.
+        sources: without `set`, the files and modules that own the definitions. Any other definition is edited by name.
     """
 
     pools: Annotated[tuple[PoolBody, ...], Meta(max_length=MAX_POOLS)] = ()
@@ -273,6 +288,13 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     calendars: Annotated[tuple[CalendarBody, ...], Meta(max_length=MAX_CALENDARS)] = ()
     checked_tasks: Annotated[tuple[Name, ...], Meta(max_length=MAX_SCHEDULES)] | UnsetType = UNSET
     withdrawn: Annotated[tuple[QualifiedName, ...], Meta(max_length=MAX_SCHEDULES + MAX_RULES)] | UnsetType = UNSET
+    sources: Annotated[tuple[SourceBody, ...], Meta(max_length=MAX_SCHEDULES)] | UnsetType = UNSET
+
+    @property
+    def definition_names(self) -> list[str]:
+        """The NAMESPACE/NAME of each schedule, and then of each notification rule."""
+        schedules = [f"{each.namespace}/{each.name}" for each in self.schedules]
+        return schedules + [f"{each.storage_namespace}/{each.name}" for each in self.notify]
 
 
 class DefinitionForm(Struct, frozen=True):

@@ -391,8 +391,8 @@ class ApplyQuery(Struct, kw_only=True):
         source: Where the definitions were written. Without it, stored ones keep their source and new ones have none.
         from_code: With `source=file`, this many leading schedules have the source `code` instead.
         set: The name of the set to which the definitions belong.
-        prune: Also delete the definitions of the same source and set that the body omits, in the namespaces that it
-            uses. With only `source=file` and no `set`, delete all that belong to no named set.
+        prune: Also delete the definitions of the same source that the body omits, in the namespaces that it uses. It
+            needs `set`, or the body's `sources`.
         namespaces: Further namespaces to prune, separated by commas.
         max_deletions: Refuse the request with `unconfirmed_deletions` if it would prune more definitions.
         strict: Refuse the request with the code `strict` if it has any `cautions`.

@@ -220,6 +220,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         recent: states of its latest occurrences, oldest first, excluding intentional skips.
         source: where it was last applied from, if that was recorded.
         set: the name of its set, if it has one.
+        source_name: the file or module that it belongs to, if it has no set.
         required_by_default: present if it is required without declaring that.
     """
 
@@ -262,6 +263,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     calendars: list[CalendarSize] | UnsetType = UNSET
     planned_runs: int | UnsetType = UNSET
     source: Source | UnsetType = UNSET
+    source_name: str | UnsetType = UNSET
     set: str | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
 

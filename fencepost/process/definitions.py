@@ -3,15 +3,15 @@
 import os
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
 
 import msgspec
 
-from fencepost.client.application.declared_schedules import declared_entries
+from fencepost.client.application.declared_schedules import declared_entries, declared_names
 from fencepost.errors import InputError
-from fencepost.models.definitions import ApplyBody
+from fencepost.models.definitions import ApplyBody, SourceBody
 from fencepost.process.code_checks import checked_tasks, unstable_declarations
 from fencepost.process.loading_process import Loaded, ask_new_process
 from fencepost.process.source_files import imported_folders
@@ -28,7 +28,13 @@ def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_emp
     Raises:
         InputError: a module, task or definition is invalid, or there are no definitions.
     """
-    tasks = _import_tasks(modules)
+    importers: dict[str, str] = {}
+
+    def record_importer(module: str) -> None:
+        for name in declared_names():
+            importers.setdefault(name, module)
+
+    tasks = _import_tasks(modules, record_importer)
     declared = declared_entries()
     if not (declared or files or allow_empty):
         raise InputError(
@@ -36,7 +42,16 @@ def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_emp
             " or delete the last one with `apply --prune --namespace NS`"
         )
     body = load_schedule_files(files, declared, allow_empty=allow_empty)
-    return msgspec.structs.replace(body, checked_tasks=checked_tasks(body, tasks) or msgspec.UNSET)
+    sources = (*_module_sources(modules, body.definition_names[: len(declared)], importers), *(body.sources or ()))
+    return msgspec.structs.replace(body, checked_tasks=checked_tasks(body, tasks) or msgspec.UNSET, sources=sources)
+
+
+def _module_sources(modules: Sequence[str], names: Sequence[str], importers: Mapping[str, str]) -> list[SourceBody]:
+    """Give each schedule to the module whose import declared it. The last also has those that were declared later."""
+    owned: dict[str, list[str]] = {module: [] for module in modules}
+    for name in names:
+        owned[importers.get(name, modules[-1])].append(name)
+    return [SourceBody("code", module, tuple(each)) for module, each in owned.items()]
 
 
 def compare_second_import(modules: Sequence[str]) -> list[str]:
@@ -52,10 +67,10 @@ def compare_second_import(modules: Sequence[str]) -> list[str]:
     return list(unstable_declarations(declared, loaded.tables))
 
 
-def _import_tasks(modules: Sequence[str]) -> Mapping[str, Signature]:
+def _import_tasks(modules: Sequence[str], on_import: Callable[[str], None] | None = None) -> Mapping[str, Signature]:
     try:
         with redirect_stdout(sys.stderr):  # the command's own output may be JSON
-            return discover_tasks(modules)
+            return discover_tasks(modules, on_import)
     except Unfit as error:
         raise InputError(str(error)) from error
 

@@ -9,7 +9,6 @@ from pathlib import Path
 from secrets import SystemRandom
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.client import api
@@ -36,6 +35,7 @@ from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
+from fencepost.schedules.schedule_set import file_source
 
 MAX_LINES: Final = 5
 """Output lines shown per stream; `fencepost logs` has the rest."""
@@ -77,7 +77,12 @@ def _load_watched_file(file: Path | None, modules: Sequence[str], *, allow_empty
         files = [] if file is None else [file]
         return load_in_new_process(files, modules, allow_empty=allow_empty or not files)
     body = load_schedules(file, allow_empty=allow_empty)
-    return Loaded(body, notes=source_notes(body, has_modules=False))
+    source = file_source(file, body)
+    return Loaded(replace(body, sources=(source,) if source else ()), notes=source_notes(body, has_modules=False))
+
+
+def _is_empty(body: ApplyBody) -> bool:
+    return not (body.schedules or body.notify or body.endpoints or body.pools)
 
 
 def _watched_versions(file: Path | None) -> _Versions:
@@ -200,7 +205,7 @@ class ScheduleFollower:
                 allow_empty = is_first_with_modules or not has_names
                 loaded = _load_watched_file(self._file, self._modules, allow_empty=allow_empty)
             body, notes = loaded.body, list(loaded.notes)
-            if body != ApplyBody(calendars=body.calendars) or has_names:
+            if not _is_empty(body) or has_names:
                 declared = loaded.declared if self._modules else None
                 notes += self._apply(body, api.source_query(declared, has_files=self._file is not None))
             else:
@@ -227,13 +232,11 @@ class ScheduleFollower:
 
         Records the applied names in the state file, and returns the cluster's notes.
         """
-        names = {f"{each.namespace}/{each.name}" for each in body.schedules}
-        names |= {f"{each.storage_namespace}/{each.name}" for each in body.notify}
+        names = set(body.definition_names)
         before, pending = self._load_names()
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
-            is_empty = body == ApplyBody(calendars=body.calendars)
-            done = None if is_empty else self._send_definitions(body, before - names, source)
+            done = None if _is_empty(body) else self._send_definitions(body, before - names, source)
         except Failure:  # others may have applied the same names
             self._save_names(before, pending)
             raise
@@ -269,7 +272,7 @@ class ScheduleFollower:
         self, body: ApplyBody, withdrawn: Collection[str], source: Mapping[str, str | int | None]
     ) -> Applied:
         """Apply the definitions. The cluster treats the names that left the file as `apply --prune` would."""
-        body = replace(body, withdrawn=tuple(sorted(withdrawn)) or UNSET)
+        body = replace(body, withdrawn=tuple(sorted(withdrawn)))
         return self._send_change(api.apply(body, force=self._force).with_query(**source)).value
 
     def _load_names(self) -> tuple[set[str], set[str]]:

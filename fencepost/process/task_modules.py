@@ -3,7 +3,7 @@
 import os
 import sys
 import traceback
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from importlib import import_module
 from importlib.metadata import entry_points
 from pathlib import Path
@@ -44,10 +44,13 @@ class ImportFailure(InputError):
         return (*self._traceback, str(self))
 
 
-def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
+def discover_tasks(modules: Iterable[str], on_import: Callable[[str], None] | None = None) -> Mapping[str, Signature]:
     """Import these modules and all task entry points, and return every registered task.
 
     The working directory is added to `sys.path` if any module is named.
+
+    Args:
+        on_import: called with each of `modules` once it is imported.
 
     Raises:
         InputError: a module cannot be imported.
@@ -68,6 +71,8 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
             if isinstance(error, RuntimeError) and has_patched_threads() and not was_patched:  # it broke an import lock
                 fix = f"; {LATE_PATCH_FIX}"
             raise ImportFailure(where, error, fix) from error
+        if on_import is not None and module in named:
+            on_import(module)
     try:
         run_deferred_imports()
     except Exception as error:

@@ -1,15 +1,20 @@
 """Merges several schedule files, and schedules declared in Python, into one apply request."""
 
+import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from fencepost.errors import InputError, InputErrors
-from fencepost.models.definitions import ApplyBody
+from fencepost.models.definitions import ApplyBody, SourceBody
 from fencepost.schedules.declared_file import Declared, DeclaredFile
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_file import convert_schedules, load_schedules
+
+_DESCRIPTOR_FOLDERS: Final = frozenset(map(Path, ("/dev", "/dev/fd", "/proc/self/fd")))
+"""`/dev/stdin` is a regular file if the shell has redirected one to it."""
 
 
 def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow_empty: bool = False) -> ApplyBody:
@@ -18,6 +23,7 @@ def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow
     Raises:
         InputError: a file is invalid, or two sources define the same name. It has one line per error.
     """
+    file_sources = list[SourceBody | None]()
     bodies, errors, defined = list[ApplyBody](), list[InputError](), dict[str, tuple[Path | str, object]]()
     sources: list[tuple[Path | str, Callable[[], ApplyBody]]] = [
         (path, partial(_load_file, path, allow_empty=allow_empty)) for path in paths
@@ -31,6 +37,8 @@ def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow
             errors.append(error)
             continue
         bodies.append(body)
+        if isinstance(path, Path):
+            file_sources.append(file_source(path, body))
         for name, definition in _named_definitions(body):
             other, earlier = defined.setdefault(name, (path, definition))
             if other != path and not (
@@ -45,7 +53,16 @@ def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow
         endpoints=tuple(each for body in bodies for each in body.endpoints),
         notify=tuple(each for body in bodies for each in body.notify),
         calendars=tuple({each.name: each for body in bodies for each in body.calendars}.values()),
+        sources=tuple(filter(None, file_sources)),
     )
+
+
+def file_source(path: Path, body: ApplyBody) -> SourceBody | None:
+    """Return a file as the owner of its definitions. Standard input and pipes have no name that could own any."""
+    if path == STDIN or path.absolute().parent in _DESCRIPTOR_FOLDERS or not path.is_file():
+        return None
+    name = os.fsencode(path.name).decode(errors="replace")
+    return SourceBody("file", name, tuple(body.definition_names))
 
 
 def _load_file(path: Path, *, allow_empty: bool) -> ApplyBody:
@@ -55,7 +72,6 @@ def _load_file(path: Path, *, allow_empty: bool) -> ApplyBody:
 def _named_definitions(body: ApplyBody) -> Iterator[tuple[str, object]]:
     """Yield each definition with the name that must be unique across files."""
     yield from ((f"pool {each.name}", each) for each in body.pools)
-    yield from ((f"{each.namespace}/{each.name}", each) for each in body.schedules)
-    yield from ((f"{each.storage_namespace}/{each.name}", each) for each in body.notify)
+    yield from zip(body.definition_names, (*body.schedules, *body.notify), strict=True)
     yield from ((f"endpoint {each.namespace}/{each.name}", each) for each in body.endpoints)
     yield from ((f"calendar {each.name}", each) for each in body.calendars)

@@ -12,6 +12,8 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar, cast
 
+import msgspec
+
 from fencepost.client import aio, api, sync
 from fencepost.client.application import asynchronous, blocking
 from fencepost.client.application.arguments import Duration, to_seconds, to_timestamp, to_whole_units
@@ -136,6 +138,7 @@ class _InMemory(BaseClient[Pool]):
             body = load_schedule_files([*map(Path, files)], declared)
         except InputError as error:
             raise ValueError("\n".join(error.lines)) from None
+        body = msgspec.structs.replace(body, sources=msgspec.UNSET)  # a test cannot prune, so it edits by name
         call = api.apply(body, force=force).with_query(source="file" if files else "code")
         return self._operations.with_task_notes(call, self._operations.retrier.change(call, None))
 

@@ -130,10 +130,10 @@ async def cautions():
     site = occurrences.ScheduleDriver()
     before = [hourly("later"), hourly("earlier", cron="59 * * * *"), hourly("old", "pay")]
     after = [hourly("later", cron="45 * * * *", idempotent=False), hourly("earlier"), hourly("new", "pay")]
-    await site.apply(*before, source="file")
+    await site.apply(*before, source="file", set="shop")
     await site.apply(hourly("theirs"), source="file", set="other")
     site.advance(1.5)
-    deploy = "POST /v1/apply?source=file&prune=true"
+    deploy = "POST /v1/apply?source=file&set=shop&prune=true"
     async with serving(site.owner) as at:
         for status, query in ((409, "&strict=true"), (200, "&dry_run=true"), (200, "")):
             await at.ask(status, deploy + query, {"schedules": after}, key=site.key())

@@ -93,7 +93,7 @@ class Shop:
             )
         )
         triggers = "".join(f"fencepost trigger shop/{prefix}-{task}\n" for task in TASKS)
-        self.run(f"fencepost apply -f schedules.toml\n{triggers}")
+        self.run(f"fencepost apply -f - < schedules.toml\n{triggers}")
         self.wait_for_starts(1)
 
     def effects(self):

@@ -53,8 +53,8 @@ HARMLESS = {
 @pytest.mark.parametrize("name", HARMLESS)
 def test_idempotent_work_is_retried_after_its_whole_unit_is_killed(host, name):
     schedule = f'[[schedule]]\nnamespace = "shop"\nname = "harmless-{name}"\nmanual = true\nidempotent = true\n'
-    host.put("harmless.toml", (schedule + HARMLESS[name]).encode())
-    host.run(f"fencepost apply -f harmless.toml && rm -f {EFFECTS}/{name}.release")
+    host.put(f"harmless-{name}.toml", (schedule + HARMLESS[name]).encode())
+    host.run(f"fencepost apply -f harmless-{name}.toml && rm -f {EFFECTS}/{name}.release")
     run = trigger(host, f"harmless-{name}")
     wait_until(host, f"grep -qs {run} {EFFECTS}/{name}.started")
     # This host is a PID namespace. An unrelated process rules out a container proof, which a real host never has.

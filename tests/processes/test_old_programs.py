@@ -11,7 +11,7 @@ import fencepost
 from fencepost.config.client_file import load_client
 from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.processes.test_rollback import trigger, wait_for_state
-from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, wait_for
+from tests.support.processes import ROOT, STABLE_OWNER, Cluster, fresh_key, wait_for
 from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
@@ -133,6 +133,26 @@ def test_clients_refuse_a_voter_of_0_10_and_change_nothing(tmp_path):
         assert [each.path for each in ENDPOINTS for config in configs if accepts_min_version(config, each)] == []
         assert cluster.call("runs", "--json", program=old).stdout.count('"scheduled_for"') == 1
         assert "test/pay" in cluster.call("schedules", program=old).stdout
+
+
+def test_a_client_of_0_11_edits_by_name_and_prunes_only_with_a_set(tmp_path):
+    old = release_build("0.11.0")
+    (tmp_path / "other.toml").write_text(command_schedule("other", "true", every="365d"))
+    with cluster_of(tmp_path, ROOT) as cluster:
+        cluster.call("apply", "-f", "job.toml", program=old).check_returncode()
+        cluster.call("apply", "-f", "other.toml", program=old).check_returncode()
+        refused = cluster.call("apply", "-f", "other.toml", "--prune", "--yes", program=old)
+        assert (refused.returncode, "add --set NAME" in refused.stderr) == (1, True)
+        assert [each.get("source_name") for each in cluster.json("schedules")] == [None, "job.toml"]
+        cluster.call("apply", "-f", "other.toml", "--set", "s", "--prune", "--yes", program=old).check_returncode()
+        assert len(cluster.json("schedules")) == 2
+
+
+def test_a_client_applies_and_prunes_a_file_with_a_voter_of_0_11(tmp_path):
+    (tmp_path / "other.toml").write_text(command_schedule("other", "true", every="365d"))
+    with cluster_of(tmp_path, release_build("0.11.0")) as cluster:
+        cluster.call("apply", "-f", "other.toml", "--prune", "--yes").check_returncode()
+        assert [each["name"] for each in cluster.json("schedules")] == ["other"]
 
 
 def test_a_client_and_a_worker_work_with_a_voter_of_0_11(tmp_path):

@@ -223,7 +223,7 @@ def test_every_renewal_is_charged_once(business):
     business.wait_for_jobs("a refused connection", (9, 10), lambda job: "RetryLater" in (job.error or ""))
     with business.running_provider():
         wait_for("the first charges", lambda: all(business.charges()[each] for each in paid_and_expired))
-        business.project.run("fencepost apply --tasks subscriptions.tasks --set subscriptions --prune --strict --yes")
+        business.project.run("fencepost apply --tasks subscriptions.tasks --prune --yes")
         business.wait_until_paid((5, 6, 9, 10))
         stop_the_cluster(business, (11, 12))
         stop_the_database(business, (13, 14))

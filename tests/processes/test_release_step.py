@@ -52,12 +52,12 @@ def test_schedules_and_workers_can_be_deployed_in_either_order(tmp_path):
     try:
         cluster.start_voters()
         start_worker(release("v1", "report", "month"))
-        assert cluster.call("apply", "--tasks", "v1").returncode == 0
+        assert cluster.call("apply", "--set", "shop", "--tasks", "v1").returncode == 0
         wait_for_report("report month")
 
-        mistaken = cluster.call("apply", "--tasks", release("typo", "report", "quarter", "qarter"))
+        mistaken = cluster.call("apply", "--set", "shop", "--tasks", release("typo", "report", "quarter", "qarter"))
         assert (mistaken.returncode, "no parameter 'qarter'" in mistaken.stderr) == (1, True)
-        early = cluster.call("apply", "--tasks", release("v2", "report", "quarter"))
+        early = cluster.call("apply", "--set", "shop", "--tasks", release("v2", "report", "quarter"))
         assert (early.returncode, "no parameter 'quarter'" in early.stdout + early.stderr) == (0, True)
         start_worker("v2")
         wait_for_report("report quarter")
@@ -69,7 +69,7 @@ def test_schedules_and_workers_can_be_deployed_in_either_order(tmp_path):
                 "no connected worker has" in cluster.cli("status").stdout and cluster.json("runs", "--state", "Pending")
             ),
         )
-        assert cluster.call("apply", "--tasks", "v3").returncode == 0
+        assert cluster.call("apply", "--set", "shop", "--tasks", "v3").returncode == 0
         wait_for("its success", lambda: cluster.json("show", stranded["run_id"])["state"] == "Succeeded")
         assert "follow_edit" in cluster.cli("events", "--limit", "200").stdout
     finally:

@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import shlex
+import sys
 from dataclasses import replace
 from functools import cache
 from itertools import count
@@ -18,7 +19,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from tests.support import incident
 from tests.support.occurrences import ScheduleDriver
 
-_modules, _parser = count(), cache(parser)
+_releases, _parser = count(), cache(parser)
 
 
 def hourly(name, program=None, **settings):
@@ -98,10 +99,11 @@ class Site(ScheduleDriver):
     def deploy(self, *, code=None, file=None, options="--prune --yes", status=0):
         """Apply these declarations and file entries, and return the output."""
         words = ["apply", options]
+        release = self.folder / f"release-{next(_releases)}"  # a cached import cannot be taken for the new module
         if code is not None:
-            module = f"deployed_{next(_modules)}"
-            (self.folder / f"{module}.py").write_text(python_module(code))
-            words.append(f"--tasks {module}")
+            release.mkdir()
+            (release / "deployed.py").write_text(python_module(code))
+            words.append("--tasks deployed")
         if file is not None:
             (self.folder / "schedules.toml").write_text(toml_file(file))
             words.append(f"-f {self.folder / 'schedules.toml'}")
@@ -109,6 +111,8 @@ class Site(ScheduleDriver):
             patch.setattr(declared_schedules, "_declarations", [])
             patch.setattr("fencepost.worker.task._tasks", {})
             patch.syspath_prepend(self.folder)
+            patch.syspath_prepend(release)
+            sys.modules.pop("deployed", None)
             return self.cli(" ".join(words), status)
 
     def refused(self, options="--prune --yes", **sources):

@@ -222,12 +222,16 @@ class Cluster:
         return wait_for("a list of runs", lambda: self.json("runs", "--limit", "1000", *args) or None)
 
     def apply(self, text: str) -> None:
-        """Write `text` to `schedules.toml`, apply it and assert success. It must not depend on the time of day."""
+        """Write `text` to `schedules.toml`, apply it and assert success. It must not depend on the time of day.
+
+        It is applied by name, as from standard input, so a test can add schedules in several calls.
+        """
         daily = re.search(r'(?m)^cron = "\S+ \d\S* \S+ \* \S+"', text)
         assert daily is None, f"{daily[0]} would fire during the test at that time of day; use `never_due`"
         path = self.folder / "schedules.toml"
         path.write_text(text)
-        done = self.cli("apply", "-f", str(path))
+        with path.open() as file:
+            done = self.cli("apply", "-f", f"/dev/fd/{file.fileno()}")
         assert done.returncode == 0, done.stderr
 
     def stop(self) -> None:

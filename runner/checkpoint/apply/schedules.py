@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.apply.deployment import upstreams
 from fencepost.runner.checkpoint.apply.deployment.former_names import (
     former_names_after,
     former_targets_after,
+    owner_after,
     source_of,
 )
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
@@ -396,14 +397,13 @@ def _build_edit(
     renames: upstreams.Renames,
     found: Deployment,
 ) -> Edit:
-    """Compare a definition with its row. Without a `source`, a live row keeps its own."""
+    """Compare a definition with its row."""
     keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
-    if stored is not None and stored.deleted_ms is None:
-        source = source or stored.applied_by
+    source, applied_with = owner_after(op, stored, source)
     if stored is not None and _may_keep_upstream(commit, stored, spec):
         stored = upstreams.row_to_compare(stored, spec, renames)
     former_names = former_names_after(op, spec, stored, source)
-    edit = Edit(spec, stored, target_bytes(default_target(spec)), keys, source, former_names)
+    edit = Edit(spec, stored, target_bytes(default_target(spec)), keys, source, former_names, applied_with=applied_with)
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):
         return edit
     former_targets = former_targets_after(op, spec, stored, is_inferred=spec.full_name in found.inferred)

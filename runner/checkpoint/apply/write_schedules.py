@@ -34,7 +34,7 @@ NO_TARGET: Final = CommandTarget(argv=("",))
 """Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
 NO_DIGEST: Final = ""
 
-_LABELS: Final = ("source", "set_name", "former_names", "former_targets")
+_LABELS: Final = ("source", "set_name", "former_names", "former_targets", "applied_with")
 _DEFINED: Final = (
     *("name", "spec", "digest", "beside_limit", "listens", "well_ms", "overdue_ms", "definition_revision", "revision"),
     *first_watermark.PlanningStart._fields,
@@ -60,9 +60,7 @@ _UPSERT: Final = f"""
         troubled_by = IIF(deleted_ms IS NOT NULL AND pruned_enabled IS NULL, NULL, troubled_by),
         deleted_ms = NULL, pruned_enabled = NULL, pruned_resume_ms = NULL"""
 _FROM_ROWS: Final = " FROM (VALUES {rows}) WHERE schedule_id = column1"
-_RELABEL: Final = (
-    f"UPDATE schedules SET ({', '.join(_LABELS)}, revision) = (column2, column3, column4, column5, column6){_FROM_ROWS}"
-)
+_RELABEL: Final = f"UPDATE schedules SET ({', '.join(_LABELS)}, revision) = (column2, column3, column4, column5, column6, column7){_FROM_ROWS}"
 _RENAME: Final = f"UPDATE schedules SET (name, spec, revision) = (column2, column3, column4){_FROM_ROWS}"
 _PUT_SPEC: Final = f"UPDATE schedules SET (spec, revision) = (column2, column3){_FROM_ROWS}"
 # A hold stays in force, so that removing a schedule does not release its runs.
@@ -94,6 +92,7 @@ class Edit(Struct, frozen=True, gc=False):
     required_times: tuple[int, ...] = ()
     predecessor_until_ms: int | None = None
     served: str | None = None
+    applied_with: str | None = None
 
     @property
     def renamed_from(self) -> str | None:
@@ -112,7 +111,7 @@ class Edit(Struct, frozen=True, gc=False):
     @property
     def labels(self) -> tuple[str | None, ...]:
         """The values of `_LABELS`."""
-        return *(self.source or (None, None)), self.former_names, self.former_targets
+        return *(self.source or (None, None)), self.former_names, self.former_targets, self.applied_with
 
     @property
     def outcome(self) -> str:
@@ -135,7 +134,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         entry = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id, "outcome": outcome}
         outcomes.append(entry if old_name is None else entry | {"renamed_from": old_name})
         if stored is not None and outcome == "unchanged":
-            if edit.labels != (stored.source, stored.set_name, stored.former_names, stored.former_targets):
+            if edit.labels != tuple(getattr(stored, name) for name in _LABELS):
                 relabelled.append((spec.schedule_id, *edit.labels, commit.revision))
                 commit.mark_changed(f"schedule:{spec.schedule_id}")
             continue

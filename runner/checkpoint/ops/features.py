@@ -216,6 +216,8 @@ class Feature(Enum):
     """A skip that a retiming causes needs nobody if another occurrence accounts for its period."""
     EXPIRING_REVIEWS = 12
     """An apply is refused if an occurrence has fallen due since its review, and it would now repeat that work."""
+    OWNED_DEFINITIONS = 12
+    """A definition without a set belongs to its file or module, and records which others were applied with it."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
     REQUIRED_BY_DEFAULT = 12

@@ -11,7 +11,28 @@ from fencepost.models.marks import Mark
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
-from fencepost.runner.schedule_spec import EndpointSpec, Missed, Moves, Omission, PoolSpec, ScheduleSpec, ServedPeriod
+from fencepost.runner.schedule_spec import (
+    AppliedBy,
+    EndpointSpec,
+    Missed,
+    Moves,
+    Omission,
+    PoolSpec,
+    ScheduleSpec,
+    ServedPeriod,
+)
+
+
+class Ownership(Struct, frozen=True):
+    """Whom the definitions of an apply belong to.
+
+    Attributes:
+        sources: one for each definition. One without a set edits by name: a live schedule keeps its source.
+        applied_with: see `Schedule.applied_with`.
+    """
+
+    sources: tuple[AppliedBy, ...]
+    applied_with: str
 
 
 class Origin(Struct, frozen=True):
@@ -19,22 +40,26 @@ class Origin(Struct, frozen=True):
 
     Attributes:
         from_code: this many leading schedules have the source `code` instead.
+        ownership: takes precedence over the other fields.
     """
 
     source: Source
     set_name: str | None = None
     from_code: int = 0
+    ownership: Ownership | UnsetType = UNSET
 
 
 class Pruning(Struct, frozen=True):
-    """Selects the omitted definitions that an apply deletes. They always have the set name of its `Origin`.
+    """Selects the omitted definitions that an apply deletes. Without `sources`, they have its `Origin`'s set.
 
     Attributes:
         namespaces: where the definitions of each source are deleted.
-        any_source: in those namespaces, also delete definitions with another source or none.
+        any_source: in those namespaces, also delete definitions with another source or none. Only 0.11.0
+            and earlier releases propose it.
         rules: which notification rules may be deleted; `namespace` excludes those that watch the cluster.
         limit: refuse the apply if it would delete more.
         suspects: among very many schedules, the IDs of those that the owner found to need the state machine's attention.
+        sources: whose definitions are deleted, each in the `namespaces` of its kind.
     """
 
     namespaces: dict[Source, tuple[str, ...]]
@@ -42,6 +67,7 @@ class Pruning(Struct, frozen=True):
     rules: Literal["none", "namespace", "all"] = "none"
     limit: int | None = None
     suspects: tuple[str, ...] | UnsetType = UNSET
+    sources: tuple[AppliedBy, ...] | UnsetType = UNSET
 
 
 class Finding(Struct, frozen=True):

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Review, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Origin, Pruning, Review, Trigger
 from fencepost.runner.schedule_spec import Moves, ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
@@ -22,6 +22,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ServedPeriod, "holders"): Feature.SETTLED_REPEATS,
     (Review, "withdrawals"): Feature.SETTLED_REPEATS,
     (Review, "until_ms"): Feature.EXPIRING_REVIEWS,
+    (Origin, "ownership"): Feature.OWNED_DEFINITIONS,
+    (Pruning, "sources"): Feature.OWNED_DEFINITIONS,
     (ScheduleSpec, "required_by_default"): Feature.REQUIRED_BY_DEFAULT,
     (Apply, "required_defaults"): Feature.REQUIRED_BY_DEFAULT,
 }

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from fencepost.models.common import Source
 from fencepost.runner.checkpoint.tables.schedule_lists import MAY_BE_RESTRAINED
 from fencepost.runner.checkpoint.tables.schema import (
+    HAS_OWNER,
     IS_RULE,
     LIVE_DEFINITION,
     LIVE_SCHEDULE,
@@ -61,6 +62,19 @@ def first_schedules(db: sqlite3.Connection, group: SourceGroup, limit: int, afte
     """Return the IDs, by name, of the first schedules after a name. A limit of -1 returns all."""
     query = f"SELECT name, schedule_id {_SCHEDULES} AND name > :after ORDER BY name LIMIT :limit"
     return dict(db.execute(query, group._asdict() | {"after": after, "limit": limit}))
+
+
+def first_unpaused(db: sqlite3.Connection, group: SourceGroup, limit: int) -> dict[str, str]:
+    """Like `first_schedules`, for those that are enabled or due to resume. It passes over the others."""
+    query = f"SELECT name, schedule_id {_SCHEDULES} AND (enabled OR resume_ms IS NOT NULL) ORDER BY name LIMIT :limit"
+    return dict(db.execute(query, group._asdict() | {"limit": limit}))
+
+
+def applied_together(db: sqlite3.Connection, applied_with: str, limit: int) -> dict[FullName, str]:
+    """Return the IDs, by name, of the first live schedules with this `applied_with`."""
+    rows = f"schedules INDEXED BY schedules_by_apply WHERE {HAS_OWNER} AND applied_with = ?"
+    query = f"SELECT namespace, name, schedule_id FROM {rows} ORDER BY namespace, name LIMIT ?"
+    return {(namespace, name): each for namespace, name, each in db.execute(query, (applied_with, limit))}
 
 
 def count_schedules(db: sqlite3.Connection, group: SourceGroup, limit: int) -> int:

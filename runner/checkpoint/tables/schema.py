@@ -66,6 +66,7 @@ CREATE TABLE schedules (
     served TEXT,
     once_history TEXT, pruned_manual_ms INTEGER, omitted TEXT,
     moves TEXT,
+    applied_with TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -451,8 +452,9 @@ _NOT_DELETED: Final = "IFNULL(deleted_ms, -1) < 0"
 """SQL: `deleted_ms IS NULL`, spelled such that its indexes cannot change the plan, and so the order, of another query."""
 LIVE_SCHEDULE: Final = f"{IS_SCHEDULE} AND {_NOT_DELETED}"
 LIVE_DEFINITION: Final = f"{NOT_JOB} AND {_NOT_DELETED}"
+HAS_OWNER: Final = f"{LIVE_SCHEDULE} AND applied_with IS NOT NULL"
 PAYMENT_OF_SET: Final = f"{LIVE_SCHEDULE} AND set_name IS NOT NULL AND json_extract(spec, '$.idempotent') IS NOT 1"
-"""SQL: the schedule belongs to a named set, and is not declared idempotent."""
+"""SQL: the schedule belongs to a set, and is not declared idempotent."""
 
 # Occurrences per run state, stored because counting them would scan all retained runs.
 # `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
@@ -514,6 +516,7 @@ _INDEXES: Final = (
         "CREATE INDEX schedules_by_source ON schedules (namespace, set_name, source, listens, name, deleted_ms)"
         f" WHERE {LIVE_SCHEDULE}"
     ),
+    f"CREATE INDEX schedules_by_apply ON schedules (applied_with, namespace, name) WHERE {HAS_OWNER}",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",

@@ -113,32 +113,29 @@ def find_payment_elsewhere(
     # Unlike `!=`, two ranges pass over the definition's own namespace without reading it.
     query = f"{same_work} AND namespace < {_NAMESPACE} UNION ALL {same_work} AND namespace > {_NAMESPACE} LIMIT :limit"
     wanted = _encode_keys(((_encode_work(spec), spec) for spec in specs), any_times=True)
-    values = _scope_values(ignored, set_name, namespaces, limit) | {"wanted": wanted}
+    values = _scope_values(ignored, namespaces, limit) | {"wanted": wanted, "set_name": set_name}
     return [schedule_id for (schedule_id,) in db.execute(query, values)]
 
 
 def find_namesakes(
     db: sqlite3.Connection,
-    names: Collection[str],
+    names: Collection[tuple[str, str | None]],
     ignored: Collection[FullName],
-    set_name: str | None,
     namespaces: Collection[str] | None,
     limit: int,
 ) -> list[str]:
-    """Return a set's schedules that have one of these names, in `namespaces` (None for all)."""
+    """Return the schedules with one of these pairs of a name and a set, in `namespaces` (None for all)."""
     query = (
-        f"SELECT schedule_id FROM {_EACH_WANTED} schedules_by_bare_name WHERE {LIVE_SCHEDULE} AND name = wanted.value"
-        f" AND set_name IS :set_name AND {_IS_VISIBLE} AND {_NOT_IGNORED} LIMIT :limit"
+        f"SELECT schedule_id FROM {_EACH_WANTED} schedules_by_bare_name WHERE {LIVE_SCHEDULE} AND name = {_KEY}"
+        f" AND set_name IS json_extract(wanted.value, '$[1]') AND {_IS_VISIBLE} AND {_NOT_IGNORED} LIMIT :limit"
     )
-    values = _scope_values(ignored, set_name, namespaces, limit) | {"wanted": json.encode(sorted(names)).decode()}
+    values = _scope_values(ignored, namespaces, limit) | {"wanted": json.encode(sorted(names, key=str)).decode()}
     return [schedule_id for (schedule_id,) in db.execute(query, values)]
 
 
-def _scope_values(
-    ignored: Collection[FullName], set_name: str | None, namespaces: Collection[str] | None, limit: int
-) -> dict[str, object]:
+def _scope_values(ignored: Collection[FullName], namespaces: Collection[str] | None, limit: int) -> dict[str, object]:
     visible = None if namespaces is None else json.encode(sorted(namespaces)).decode()
-    return {"ignored": _encode_names(ignored), "set_name": set_name, "namespaces": visible, "limit": limit}
+    return {"ignored": _encode_names(ignored), "namespaces": visible, "limit": limit}
 
 
 def _encode_names(names: Collection[FullName]) -> str:

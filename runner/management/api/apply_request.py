@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.common import NAME_FORM, Source
+from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
@@ -17,14 +17,13 @@ from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.definitions.policies import MAX_INTEGER
+from fencepost.runner.management.deployment.ownership import named_namespaces, used_namespaces
 from fencepost.runner.management.deployment.validation import invalid_item
 from fencepost.runner.schedule_spec import FullName
 
 MAX_NAMED_NAMESPACES: Final = 100
-
-
-def named_namespaces(options: ApplyQuery) -> list[str]:
-    return [] if options.namespaces is None else options.namespaces.split(",")
+MAX_GROUPS: Final = 10_000
+"""The limit on an apply's files and modules times its namespaces. Each pair costs a query."""
 
 
 def check_options(options: ApplyQuery, body: ApplyBody, principal: Principal) -> None:
@@ -43,8 +42,19 @@ def check_options(options: ApplyQuery, body: ApplyBody, principal: Principal) ->
             raise _invalid_option(f"{name[:100]!r} is not the name of a set or namespace; write {NAME_FORM}.")
     if options.prune and body.withdrawn:
         raise _invalid_option("withdrawn cannot be combined with prune=true; remove one of them.")
+    _check_sources(options, body)
     for namespace in (*namespaces, *(namespace for namespace, _ in _withdrawn(body))):
         require_access(principal, namespace)
+
+
+def _check_sources(options: ApplyQuery, body: ApplyBody) -> None:
+    if not body.sources:
+        return
+    namespaces = used_namespaces(options, body)
+    if options.set is not None or any(each.kind not in namespaces for each in body.sources):
+        raise _invalid_option("sources exclude set, and require their kind as source, or from_code for both kinds.")
+    if sum(len(namespaces[each.kind]) for each in body.sources) > MAX_GROUPS:
+        raise _invalid_option(f"The files and modules times their namespaces exceed {MAX_GROUPS:,}; add --set NAME.")
 
 
 def _withdrawn(body: ApplyBody) -> tuple[FullName, ...]:
@@ -63,24 +73,15 @@ def with_source(op: Apply, options: ApplyQuery, body: ApplyBody, principal: Prin
     if options.source is None:
         return op
     origin = Origin(options.source, options.set, options.from_code or 0)
-    return replace(op, origin=origin, pruning=_pruning(origin, options, body, principal) if options.prune else UNSET)
+    return replace(op, origin=origin, pruning=_pruning(options, body, principal) if options.prune else UNSET)
 
 
-def _pruning(origin: Origin, options: ApplyQuery, body: ApplyBody, principal: Principal) -> Pruning:
-    """Return what to prune. Each source reaches the namespaces that it uses, and no rule that it could not apply."""
-    named = named_namespaces(options)
-    used = {each.namespace for each in body.schedules[origin.from_code :]}
-    # A rule for the cluster is stored in its endpoint's namespace, whose unnamed definitions may be another team's.
-    used |= {rule.storage_namespace for rule in body.notify if origin.set_name or rule.namespace not in {None, "*"}}
-    namespaces: dict[Source, tuple[str, ...]] = {origin.source: tuple(sorted({*used, *named}))}
-    if options.from_code is not None:
-        namespaces["code"] = tuple(sorted({*(each.namespace for each in body.schedules[: origin.from_code]), *named}))
-    any_source = origin.source == "file" and origin.set_name is None and options.from_code is None
-    if origin.source == "code" or principal.targets is not None:
-        return Pruning(namespaces, any_source, "none", options.max_deletions)
-    return Pruning(
-        namespaces, any_source, "all" if principal.namespaces is None else "namespace", options.max_deletions
-    )
+def _pruning(options: ApplyQuery, body: ApplyBody, principal: Principal) -> Pruning:
+    """Return what to prune, which includes no rule that the caller could not apply."""
+    pruning = Pruning(used_namespaces(options, body), limit=options.max_deletions)
+    if options.source == "code" or principal.targets is not None:
+        return pruning
+    return replace(pruning, rules="all" if principal.namespaces is None else "namespace")
 
 
 def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool = False) -> None:

@@ -92,6 +92,11 @@ class Context:
             return frozenset(spec.full_name for spec in self.plan.created(self.op.schedules))
         return frozenset(name for name, outcome in outcomes.items() if outcome in {"created", "revived"})
 
+    @cached_property
+    def handled(self) -> frozenset[FullName]:
+        """The names that the apply declares, renames, prunes or withdraws."""
+        return frozenset({*self.declared, *self.plan.new_names, *self.plan.pruned_names, *(self.op.withdrawn or ())})
+
     def continued_row(self, spec: ScheduleSpec) -> Schedule | None:
         """Return the row that a definition continues, under its new name, such that a rename alone is no change."""
         row = self.plan.rows.get(spec.full_name)

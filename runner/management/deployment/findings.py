@@ -66,11 +66,15 @@ class Code(StrEnum):
     UNCHECKED_COPIES = auto()
 
     # Sources and pruning
+    LEFT_BY_PRUNING = auto()
+    LEFT_RUNNING = auto()
+    OMITTED = auto()
+    OMITTED_AND_IDLE = auto()
     OUTSTANDING_DELETED = auto()
-    PRUNED_FROM_OTHER_SOURCE = auto()
+    REPLACES_OTHER_SOURCE = auto()
     RETURNS_PAUSED = auto()
     TAKEN_OVER = auto()
-    UNSOURCED = auto()
+    UNADOPTED = auto()
 
     # Revivals
     MAY_HAVE_MISSED = auto()
@@ -177,11 +181,15 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.REUSED_NAME: _WARNING,
     Code.UNCHECKED_COPIES: _WARNING,
     # Sources and pruning
+    Code.LEFT_BY_PRUNING: _REFUSAL,
+    Code.LEFT_RUNNING: _WARNING,
+    Code.OMITTED: _REFUSAL,
+    Code.OMITTED_AND_IDLE: _NOTE,
     Code.OUTSTANDING_DELETED: _WARNING,
-    Code.PRUNED_FROM_OTHER_SOURCE: _WARNING,
+    Code.REPLACES_OTHER_SOURCE: _REFUSAL,
     Code.RETURNS_PAUSED: _WARNING,
     Code.TAKEN_OVER: _WARNING,
-    Code.UNSOURCED: _WARNING,
+    Code.UNADOPTED: _REFUSAL,
     # Revivals. `strict` must not stand in the way of a rollback.
     Code.MAY_HAVE_MISSED: _WARNING,
     Code.MISSED_WHILE_PRUNED: _WARNING,

@@ -29,7 +29,8 @@ class Footprint:
 
 def read_footprint(db: sqlite3.Connection, body: ApplyBody, options: ApplyQuery) -> Footprint | None:
     """Return the name and work of an apply's only schedule, if its checks can involve no other name or work."""
-    if len(body.schedules) != 1 or options.prune or body.withdrawn:
+    has_owner = options.set is not None or bool(body.sources)  # such an apply is compared with all that it owns
+    if len(body.schedules) != 1 or has_owner or options.prune or body.withdrawn:
         return None
     (schedule,) = body.schedules
     if schedule.renamed_from:

@@ -29,6 +29,7 @@ from fencepost.runner.management.deployment.checks import (
     dependant_frequency,
     exclusion_edits,
     moved_runs,
+    omissions,
     once_edits,
     once_frequency,
     once_omissions,
@@ -56,6 +57,7 @@ from fencepost.runner.management.deployment.checks.retiming import (
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.deployment.large_pruning import PruningSearch, begin_search
+from fencepost.runner.management.deployment.ownership import with_ownership
 from fencepost.runner.management.deployment.proved_renames import with_proved_renames
 from fencepost.runner.management.deployment.report import Report
 from fencepost.runner.management.deployment.required_defaults import with_required_defaults, without_opt_outs
@@ -110,7 +112,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
     Check(replacements.check_replacements),
     Check(targets.check_calls, retry=targets.check_calls),
     Check(sources.check_sources),
-    Check(sources.check_unsourced),
+    Check(omissions.check_omissions),
     Check(sources.check_reused_names),
     Check(sources.check_outstanding_work),
     Check(upstreams.check_skip_limit),
@@ -144,7 +146,7 @@ def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpRes
         Problem: the first finding that is a refusal, unless `force` could lift it.
     """
     if op.pruning and not request.is_retry:
-        op = yield from _with_suspects(op)
+        op = yield from _with_suspects(request, op)
     is_long = is_long_check(op, request.principal.targets)
     report: Report | OpResult = yield Query(partial(_check_whole_apply, request, op), is_long)
     if isinstance(report, OpResult):
@@ -182,18 +184,18 @@ def _select(checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
     return [function for function in functions if function is not None]
 
 
-def _with_suspects(op: Apply) -> ReviewSteps[Apply]:
+def _with_suspects(request: ApplyRequest, op: Apply) -> ReviewSteps[Apply]:
     """Set `Pruning.suspects`, if the apply prunes among very many schedules."""
 
     def begin(state: State) -> PruningSearch | None:
-        return begin_search(state.commit.tables, op)
+        return begin_search(state.commit.tables, with_ownership(request, op, state.commit))
 
     search: PruningSearch | None = yield Query(begin)
     if search is None:
         return op
     while not search.scan.is_done:
         yield Query(lambda state: search.read_slice(state.commit.tables))
-    return replace(op, pruning=replace(search.scope, suspects=search.suspects))
+    return replace(search.op, pruning=replace(search.scope, suspects=search.suspects))
 
 
 def _check_whole_apply(request: ApplyRequest, op: Apply, state: State) -> Report | OpResult:
@@ -239,6 +241,7 @@ def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult
     if request.is_retry:
         rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
         return Context(request, op, Deployment(rows), state)
+    op = with_ownership(request, op, commit)
     op = with_proved_renames(commit, op)
     plan = match_rows(commit, op)
     if isinstance(plan, OpResult):

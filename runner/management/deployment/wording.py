@@ -19,6 +19,12 @@ from fencepost.runner.management.forms.deployment_text import (
 _SKIP_LIMIT: Final = f"one apply records at most {MAX_DISPLACED:,} skipped occurrences of dependants"
 _SHIFTED_TO_PAST: Final = "{schedule}: the occurrence of {at} is now due at {due}, which has passed"
 _UNSHIFTED: Final = "{schedule}: the occurrence of {at} is not shifted to {due}"
+_LEFT_RUNNING: Final = (
+    "{schedule}: last applied from {source}, together with schedules of this apply, which leaves it running;"
+    " if you removed it, delete each, as with `fencepost delete {first}`"
+)
+_IF_RENAMED: Final = 'if you renamed it, add renamed_from = "{name}"'
+_FORCE_IS_TEMPORARY: Final = "--force alone does not keep the next apply from being refused"
 _SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
 _TEMPLATES: Final[Mapping[Code, str]] = {
@@ -38,15 +44,24 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: its outstanding work ({count:,} in all) cannot run once it is deleted;"
         " apply it again to run that work, or resolve it; see `fencepost runs --outstanding`"
     ),
-    Code.PRUNED_FROM_OTHER_SOURCE: (
-        "{schedule}: pruned although it came from {old}; with --set, files prune only their own"
+    Code.OMITTED: (
+        "{schedule}: last applied from {source}, and left running although this apply omits it;"
+        " if that was another team's deployment with the same name, give yours its own with --set NAME;"
+        " if you removed it, add {options}; " + _IF_RENAMED + "; if you moved it to another file or module, apply both"
+        " together; " + _FORCE_IS_TEMPORARY
+    ),
+    Code.OMITTED_AND_IDLE: (
+        "{schedule}: last applied from {source}, and no longer declared; it stays, because it is finished or paused"
+    ),
+    Code.LEFT_RUNNING: _LEFT_RUNNING,
+    Code.LEFT_BY_PRUNING: f"{_LEFT_RUNNING}; {_IF_RENAMED}",
+    Code.REPLACES_OTHER_SOURCE: (
+        "{schedule}: belongs to {old}, and {new} replaces it with other work; if they are unrelated, choose another"
+        " name or namespace; to edit it for its owner, use `fencepost apply -f - < FILE`; to take it over, add --force"
+        " once, with --set NAME from then on if your file's name varies"
     ),
     Code.RETURNS_PAUSED: "{schedule}: disabled before it was pruned, and still disabled; see `fencepost enable`",
     Code.TAKEN_OVER: "{schedule}: taken over from {old} by {new}",
-    Code.UNSOURCED: (
-        "{schedule}: not pruned, because an earlier release recorded no source;"
-        f" remove it with `fencepost delete NS/NAME`, or keep it with `{keep_command('NS/NAME')}`"
-    ),
     Code.MAY_HAVE_MISSED: (
         "{schedule}: it may have missed occurrences while it was pruned;"
         " see `fencepost why {schedule} --from {first} --to {last}`"
@@ -151,6 +166,16 @@ def describe_cautions(cautions: Iterable[Caution], offer: Offer | None, restored
     return [describe_caution(each, offer, restored_ms, is_dry_run=offer is None) for each in cautions]
 
 
+def _describe_unadopted(finding: Finding, _: Offer | None) -> str:
+    first = str(finding.facts["first"])
+    return (
+        f"last applied from {finding.facts['source']} whose name was not recorded, so --prune leaves it running;"
+        f" if you removed it, delete each, as with `fencepost delete {first}`; {_IF_RENAMED.format_map(finding.facts)};"
+        f" otherwise first apply the file or module that declares it, or keep it with `{keep_command(first)}`;"
+        f" {_FORCE_IS_TEMPORARY}"
+    )
+
+
 def _describe_retimed_copy(finding: Finding, offer: Offer | None) -> str:
     other = str(finding.facts["other"])
     repair = (
@@ -224,4 +249,5 @@ _FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
     Code.RETIMED_COPY: _describe_retimed_copy,
     Code.REVIVAL_GAP: _describe_revival_gap,
     Code.SURPLUS_OF_OTHER_WORK: _describe_other_work,
+    Code.UNADOPTED: _describe_unadopted,
 }

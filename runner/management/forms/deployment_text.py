@@ -377,7 +377,7 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
         )
     state = _RESTRAINTS.get(detail.get("restraint"))
     if reason == "other_set" and state:
-        summary = f"another set has pruned {old}, which had another target and still {state}"
+        summary = f"another source has pruned {old}, which had another target and still {state}"
         fix = "to keep that state, first apply it with its old target; otherwise choose another name, or run {}"
         return Advice(summary, fix, f"fencepost delete {old}")
     if reason == "other_set":
@@ -417,13 +417,15 @@ def _explain_same_work(reason: str, new: str, old: str, detail: Mapping[str, Any
         fix += f"; to keep both, first run `{keep_command(old)}`, or apply once without --prune"
     else:
         summary = f"{new} would run beside {old}, which has the same work and another source or none"
-        fix += "; to keep both, apply once without --prune"
+        fix += "; to keep both, apply once with --force and without --prune"
     return Advice(summary, fix, f"fencepost delete {old}")
 
 
 def keep_command(name: str) -> str:
     """Return the command that moves a schedule to a set of its own, which no deployment prunes."""
-    return f"fencepost show {name} | fencepost apply -f - --set kept"
+    # In a shared set, the second such apply would omit the first schedule.
+    set_name = f"kept-{name.partition('/')[2]}"[:64].rstrip("._-")
+    return f"fencepost show {name} | fencepost apply -f - --set {set_name}"
 
 
 def _rename_or_delete(new: str, old: str) -> str:

@@ -142,7 +142,8 @@ def schedule_form(
         row_revision=row.revision,
         recent=recent,
         source=row.source or UNSET,
-        set=row.set_name or UNSET,
+        source_name=(row.applied_by and row.applied_by.implicit_name) or UNSET,
+        set=(row.applied_by and row.applied_by.named_set) or UNSET,
     )
 
 

@@ -27,7 +27,9 @@ def site(tmp_path):
 @pytest.fixture
 def shared(site):
     """A namespace with a definition of every source, and a second namespace."""
-    site.deploy(code=[KEEP, hourly("code"), hourly("staging/code")], options="")
+    site.send(KEEP)
+    site.deploy(code=[hourly("code")], options="")
+    site.deploy(code=[hourly("staging/code")], options="")
     site.deploy(code=[hourly("code-b")], options="--set b")
     site.deploy(file=[hourly("file"), rule("on-call"), PAGER], options="")
     site.deploy(file=[hourly("file-b"), rule("rule-b")], options="--set b")
@@ -47,7 +49,7 @@ def shared(site):
         ({"code": []}, "--set b --namespace demo", {"code-b"}),
         ({"file": []}, "--set b --namespace demo", {"file-b", "rule-b"}),
         ({"file": [KEEP]}, "--set b", {"file-b", "rule-b"}),
-        ({"file": [KEEP]}, "", {"code", "file", "on-call", "pager", "runtime", "unsourced"}),
+        ({"file": [KEEP]}, "", {"file", "on-call", "pager"}),
         ({"code": [KEEP], "file": [rule("on-call")]}, "", {"code", "file", "pager"}),
         ({"code": [KEEP], "file": [hourly("other/new")]}, "", {"code"}),
         ({"file": [rule("all", namespace="*", run_in="demo")]}, "", set()),
@@ -76,20 +78,21 @@ def test_a_restricted_credential_prunes_no_rule_that_it_could_not_apply(shared, 
     tasks_only = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:shop.*",))
     monkeypatch.setitem(management.TOKENS, tasks_only, b"application-token-1")
     task = {"namespace": "demo", "name": "task", "cron": "0 * * * *", "call": {"task": "shop.report"}}
-    before, prune = shared.names(), {"source": "file", "prune": "true"}
+    before, prune = shared.names(), {"source": "file", "set": "b", "prune": "true"}
+    shared.send(hourly("file-b"), rule("rule-b"), PAGER, source="file", set="b")
     assert shared.send(task, **prune, principal=tasks_only)["code"] == "out_of_scope"
     assert shared.send(task | {"renamed_from": "file"}, principal=tasks_only)["code"] == "out_of_scope"
     assert shared.send(**prune, namespaces="staging", principal=TENANT)["status"] == 403
     assert shared.names() == before
-    shared.send(task, rule("on-call"), **prune, principal=TENANT)
+    shared.send(task, rule("rule-b"), **prune, principal=TENANT)
     assert shared.send(task, **prune, principal=tasks_only)["schedules"]
-    assert shared.names() == {"task", "on-call", "pager", "code-b", "file-b", "rule-b", "staging/code"}
+    assert shared.names() == before - {"file-b"} | {"task"}
 
 
 def test_a_definition_of_an_earlier_release_gets_the_source_that_applies_it(site):
     site.send(KEEP, hourly("declared"), hourly("forgotten"))  # without a source, as before 0.5.0
     site.deploy(code=[KEEP, hourly("declared")], options="--prune --dry-run")
-    assert "demo/forgotten: not pruned" in site.deploy(code=[KEEP, hourly("declared")])
+    site.deploy(code=[KEEP, hourly("declared")])
     site.send(hourly("declared", "edited by an older client"))
     assert "another source or none" in site.deploy(code=[KEEP, hourly("copy", "forgotten")], status=1)
     site.deploy(code=[KEEP])
@@ -126,7 +129,7 @@ def test_nothing_is_deleted_without_confirmation(site):
         site.deploy(code=[KEEP], options="--prune")
     site.confirm = lambda _: False
     site.deploy(code=[KEEP], options="--prune", status=1)
-    site.confirm = lambda _: bool(site.send(hourly("added-meanwhile"), source="code"))
+    site.confirm = lambda _: bool(site.deploy(code=[KEEP, hourly("old"), hourly("added-meanwhile")], options=""))
     assert "more than was confirmed" in site.deploy(code=[KEEP], options="--prune", status=1)
     assert site.names() == {"keep", "old", "added-meanwhile"}
     site.confirm = lambda _: True
@@ -169,8 +172,9 @@ def test_a_large_apply_whose_last_step_is_out_of_scope_prunes_nothing(site, monk
     tasks_only = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:shop.*",))
     monkeypatch.setitem(management.TOKENS, tasks_only, b"application-token-1")
     tasks = [{"namespace": "demo", "name": name, "manual": True, "call": {"task": f"shop.{name}"}} for name in "klmn"]
-    site.send(*tasks, hourly("z"), source="code", prune="true")
-    reply = site.send(tasks[0], source="code", prune="true", dry_run=dry_run, principal=tasks_only)
+    site.deploy(code=[], options="--prune --yes --namespace demo")
+    site.send(*tasks, hourly("z"), source="code", set="shop")
+    reply = site.send(tasks[0], source="code", set="shop", prune="true", dry_run=dry_run, principal=tasks_only)
     assert (reply.get("code"), site.names()) == ("out_of_scope", set("klmnz"))
 
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from fencepost.cluster.ports import PeerStatus
+from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -46,8 +47,9 @@ def test_a_former_name_with_another_target_is_refused(site, reading):
         assert run_hour(site, 1) == ["tar"]
     else:
         assert "once together with the definition of demo/backup-db" in refusal
-        for file in ([reused, BACKUP_DB], [BACKUP_DB], [reused]):
-            site.deploy(file=file, options="")
+        site.deploy(file=[reused, BACKUP_DB], options="")
+        for definition in (BACKUP_DB, reused):
+            assert "schedules" in site.send(definition, source="file")
         assert run_hour(site, 1) == ["dump", "tar"]
 
 
@@ -72,7 +74,8 @@ def test_a_rename_from_before_the_upgrade_is_explicit_once_it_is_stated_again(si
     assert site.names() == {"backup"}
 
 
-def test_another_sets_schedule_moves_only_with_its_target(site):
+def test_on_a_held_cluster_another_sets_schedule_moves_only_with_its_target(site):
+    site.live.version = LOWEST_RUNNING_VERSION
     site.deploy(file=[hourly("cleanup", "theirs")], options="--set other")
     refusal = site.refused(file=[hourly("cleanup", "ours")], options=SHOP)
     assert '"theirs"' in site.follow(refusal, "show")
@@ -96,7 +99,8 @@ def test_other_work_does_not_inherit_the_count_of_another_sets_pruned_schedule(s
     assert run_hour(site, 2) == expected
 
 
-def test_an_apply_without_a_set_must_name_the_set_whose_target_it_edits(site):
+def test_on_a_held_cluster_an_apply_must_name_the_set_whose_target_it_edits(site):
+    site.live.version = LOWEST_RUNNING_VERSION
     fixed = hourly("cleanup", "fix")
     site.deploy(code=[hourly("cleanup")], options=SHOP)
     assert "with --set shop and without --prune" in site.refused(file=[fixed], options="")
@@ -226,7 +230,9 @@ def test_a_copy_that_is_deployed_with_its_own_credential_gives_no_warning(site):
 
 
 @pytest.mark.parametrize("query", [{"source": "client"}, {"source": "file", "set": "shop"}])
-def test_renaming_a_schedule_that_was_retimed_by_hand_gives_a_warning(site, query):
+def test_renaming_a_schedule_that_was_taken_over_and_retimed_gives_a_warning(site, query):
+    if "set" not in query:
+        site.live.version = LOWEST_RUNNING_VERSION  # later, an edit by name takes nothing over
     site.deploy(code=[hourly("old", "pay")], options=SHOP)
     site.send(hourly("old", "pay", cron="30 * * * *"), **query)
     site.follow(site.deploy(code=[hourly("new", "pay")], options=SHOP), "delete")
@@ -247,7 +253,7 @@ def test_a_new_schedule_for_the_task_of_one_without_a_source_is_refused(site, ch
     assert site.names() == {"daily-payout", "dunning", *kept}
     site.deploy(file=[KEEP], options=SHOP)
     site.deploy(file=[KEEP])
-    assert site.names() == {"keep", *kept}
+    assert site.names() == {"keep", "dunning", *kept}
 
 
 def test_a_refusal_by_a_hold_does_not_advise_omitting_strict(site, monkeypatch):

@@ -16,6 +16,8 @@ from tests.support.occurrences import at
 SHOP = "--set shop"
 PRUNE = f"{SHOP} --prune --yes"
 FORCE = f"{SHOP} --force"
+OTHER = "--set other"
+"""Omitting a schedule of another set is no reason for a refusal."""
 COPY = "demo/new: has the same work and times as demo/old"
 
 
@@ -41,7 +43,7 @@ def test_a_rename_within_a_set_is_refused_until_it_is_stated(site, source, old, 
     site.deploy(**{source: [payment("old", idempotent=old)]}, options=SHOP)
     renamed = payment("new", idempotent=new)
     message = site.refused(SHOP, **{source: [renamed]})
-    assert "declare both. If this is intended, apply once with --force" in message
+    assert "to run both, declare both" in message
     assert payments_at(site, 1) == 1
     assert COPY not in site.deploy(**{source: [renamed | advised_keys(message)]}, options=f"{SHOP} --strict")
     assert (site.names(), payments_at(site, 2)) == ({"new"}, 1)
@@ -49,9 +51,10 @@ def test_a_rename_within_a_set_is_refused_until_it_is_stated(site, source, old, 
 
 @pytest.mark.parametrize(("names", "option"), [(["old", "new"], ""), (["new"], "--force")])
 def test_a_wanted_pair_runs_and_is_only_noted_afterwards(site, names, option):
-    site.deploy(file=[payment("old")], options=SHOP)
+    site.deploy(file=[payment("old")], options=OTHER)
     output = site.deploy(file=[*map(payment, names)], options=f"{SHOP} --strict {option}")
     assert (f"warnings: {COPY}" in output) == bool(option)
+    site.deploy(file=[payment("old")], options=OTHER)
     for extra in ("", "--dry-run"):
         assert f"note: {COPY}" in site.deploy(file=[payment("new")], options=f"{SHOP} --strict {extra}")
     assert "note" not in site.deploy(file=[payment("old"), payment("new")], options=SHOP)
@@ -69,7 +72,7 @@ def test_outside_one_set_a_copy_is_refused_too(site, first, second):
 
 
 def test_idempotent_work_gets_a_note(site):
-    site.deploy(file=[hourly("old", "pay", idempotent=True)], options=SHOP)
+    site.deploy(file=[hourly("old", "pay", idempotent=True)], options=OTHER)
     assert f"note: {COPY}" in site.deploy(file=[hourly("new", "pay", idempotent=True)], options=f"{SHOP} --strict")
 
 
@@ -143,7 +146,7 @@ def test_enabling_one_of_two_copies_warns_while_the_other_is_enabled(site, enabl
 
 def test_a_search_that_stops_early_says_so(site, monkeypatch):
     monkeypatch.setattr(copies, "MAX_ROWS", 3)
-    site.deploy(file=[payment(f"ended-{n}", end=at(1.5)) for n in range(3)] + [payment("old")], options=SHOP)
+    site.deploy(file=[payment(f"ended-{n}", end=at(1.5)) for n in range(3)] + [payment("old")], options=OTHER)
     site.advance(2, work=True)
     assert "warnings: demo/new: too many similar schedules" in site.deploy(file=[payment("new")], options=SHOP)
 
@@ -161,13 +164,13 @@ def test_a_search_that_stops_early_says_so(site, monkeypatch):
     ],
 )
 def test_work_that_differs_or_cannot_run_alongside_is_no_copy(site, old, new):
-    site.deploy(file=[payment("old") | old], options=SHOP)
+    site.deploy(file=[payment("old") | old], options=OTHER)
     site.advance(1, work=True)
     assert "demo/old" not in site.deploy(file=[payment("new") | new], options=f"{SHOP} --strict")
 
 
 @pytest.mark.parametrize("times", [{"cron": "0 1 * * *"}, {"timezone": "Asia/Tokyo"}])
-@pytest.mark.parametrize(("first", "second"), [(SHOP, SHOP), ("", ""), ("", SHOP)])
+@pytest.mark.parametrize(("first", "second"), [(SHOP, FORCE), ("", "--force"), ("", SHOP)])
 def test_a_payment_with_a_new_name_and_new_times_gets_a_warning(site, times, first, second):
     site.deploy(file=[payment("old")], options=first)
     output = site.deploy(file=[payment("new", **times)], options=f"{second} --strict")
@@ -178,7 +181,7 @@ def test_a_payment_with_a_new_name_and_new_times_gets_a_warning(site, times, fir
 
 @pytest.mark.parametrize(("settings", "option"), [({}, "--force"), ({"cron": "0 1 * * *"}, "")])
 def test_a_dry_run_advises_the_rename_that_is_still_possible(site, settings, option):
-    site.deploy(file=[payment("old")], options="")
+    site.send(payment("old"), source="client")
     new = payment("new", **settings)
     output = site.deploy(file=[new], options=f"--dry-run {option}", status=10)
     assert "fencepost delete" not in output
@@ -237,14 +240,14 @@ def test_a_replacement_is_noted_if_either_schedule_is_not_idempotent(site, old, 
 
 
 def test_outside_a_set_a_target_with_several_times_is_noted_only_once(site):
-    outputs = [site.deploy(file=[payment(f"at-{n}", cron=f"0 {n} * * *")], options="") for n in (1, 2, 2, 3)]
+    outputs = [str(site.send(payment(f"at-{n}", cron=f"0 {n} * * *"), source="client")) for n in (1, 2, 2, 3)]
     assert ["same work" in each for each in outputs] == [False, True, False, False]
 
 
 def test_outside_a_set_other_parameters_are_other_work(site):
     for hour, region in enumerate(["eu", "us"]):
         regional = payment(region, cron=f"0 {hour} * * *", params={"region": {"default": region}})
-        assert "same work" not in site.deploy(file=[regional], options="")
+        assert "same work" not in site.deploy(file=[regional], options=f"--set {region}")
 
 
 def test_a_deleted_schedule_is_no_copy_until_it_returns(site):
@@ -291,7 +294,7 @@ def test_a_put_costs_no_more_when_more_schedules_share_its_target(site, idempote
 
 
 def test_dependants_of_different_work_are_no_copies(site):
-    site.deploy(file=[hourly("eu"), payment("old", after="eu")], options=SHOP)
+    site.deploy(file=[hourly("eu"), payment("old", after="eu")], options=OTHER)
     assert "demo/old" not in site.deploy(file=[hourly("us"), payment("new", after="us")], options=f"{SHOP} --strict")
 
 

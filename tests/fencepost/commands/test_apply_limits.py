@@ -118,6 +118,6 @@ def test_a_move_to_another_namespace_is_found_without_a_set(site):
 
 @pytest.mark.parametrize("setting", [{"env": {"REGION": "us"}}, {"cwd": "/srv/us"}])
 def test_a_setting_is_other_work(site, setting):
-    site.deploy(file=[payment("old")], options=SHOP)
+    site.deploy(file=[payment("old")], options="--set other")
     site.deploy(file=[payment("new", command={"argv": ["pay"], **setting})], options=f"{SHOP} --strict")
     assert payments_until(site, 1) == 2

@@ -109,9 +109,10 @@ def test_an_identical_target_keeps_its_own_refusal(site):
 async def test_work_is_compared_by_what_it_runs(kind, target, same, other):
     site = required.Site()
     once = {"namespace": "demo", "name": "payout", "at": site.at(1)}
-    await site.apply(once | {kind: target}, endpoints=[required.BANK])
+    shop = {"source": "file", "set": "shop"}
+    await site.send("/v1/apply", {"schedules": [once | {kind: target}], "endpoints": [required.BANK]}, **shop)
     site.succeed(site.due(1))
     for edit, expected in ((same, ["repeated_time"]), (other, [])):
         body = {"schedules": [once | {"name": "bonus", kind: target | edit}]}
-        preview = decoded(await site.send("/v1/apply", body, source="file", prune="true", dry_run="true"))
+        preview = decoded(await site.send("/v1/apply", body, **shop, prune="true", dry_run="true"))
         assert [each["kind"] for each in preview.get("cautions", ())] == expected

@@ -1,5 +1,6 @@
 """Renames against the real state machine: what a schedule keeps, rollbacks, and refusals."""
 
+import asyncio
 import json
 
 import pytest
@@ -105,9 +106,9 @@ def test_a_rollback_finds_a_schedule_that_was_edited_by_hand_after_the_rename(si
 
 def test_a_file_does_not_copy_a_clients_schedule_that_it_renamed_by_inference(site):
     site.send(OLD, source="client")
-    site.deploy(file=[hourly("new", "pay")])
-    site.send(hourly("new", "fix"), source="client")
-    site.deploy(file=[OLD | advised_keys(site.refused(file=[OLD], options=""))], options="")
+    asyncio.run(site.post("apply", {"schedules": [hourly("new", "pay")], "withdrawn": ["demo/old"]}, source="file"))
+    site.send(hourly("new", "fix"), source="code", set="fixes", force="true")
+    site.deploy(file=[OLD | advised_keys(site.refused(file=[OLD], options=""))], options="--force")
     site.advance(1)
     assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
 
@@ -346,7 +347,7 @@ def test_a_rollback_by_an_older_client_cannot_escape_a_pause(site):
 
 def test_renamed_from_does_not_take_the_unrelated_schedule_of_another_set(site):
     site.deploy(code=[hourly("old", "theirs")], options="--set a")
-    assert "belongs to another set" in site.deploy(code=[NEW], options="--set b", status=1)
+    assert "belongs to code of set a" in site.deploy(code=[NEW], options="--set b", status=1)
     site.deploy(code=[hourly("new", "theirs", renamed_from="old")], options="--set b")
     assert site.names() == {"new"}
 

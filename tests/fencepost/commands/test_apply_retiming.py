@@ -20,7 +20,7 @@ LISTED = hourly("tick", "pay", at=[at(31), at(55)], idempotent=False)
 def site(tmp_path):
     """A job that is due at 06:00, and has run on the first day."""
     site = Site(tmp_path)
-    site.send(daily(6, retention="1m"), source="file")
+    site.deploy(file=[daily(6, retention="1m")])
     site.advance(6, work=True)
     return site
 

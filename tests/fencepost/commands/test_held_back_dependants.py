@@ -222,7 +222,7 @@ def test_retention_does_not_hold_back_the_dependant_of_a_period_that_was_left_ou
     site.advance(23, 40, work=True)
     if is_pruned_first:
         site.prune(40)
-    warning = site.deploy(file=[hourly("load", cron="0 6 * * *", required=False)], options="--set shop")
+    warning = site.deploy(file=[hourly("load", cron="0 6 * * *", required=False)], options="--set shop --force")
     output = site.follow(warning, "backfill")
     site.prune(40.1)
     site.drain()

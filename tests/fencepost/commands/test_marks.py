@@ -339,7 +339,9 @@ async def test_the_backfill_that_an_apply_prints_is_not_outdated_by_that_apply(i
     site = Site()
 
     async def deploy(definition, **query):
-        return await site.post("/v1/apply", {"schedules": [definition]}, prune="true", source="file", **query)
+        return await site.post(
+            "/v1/apply", {"schedules": [definition]}, prune="true", source="file", set="shop", **query
+        )
 
     await deploy(early if is_revival else late)
     site.succeed(site.due(60 * (6 if is_revival else 18)))

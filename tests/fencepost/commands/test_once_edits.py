@@ -249,7 +249,7 @@ def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
     dependant = hourly("pay", after="tick", once=DAILY, required=True)
     begin(bank, "01-02T12:00", hourly("tick", cron=EARLY, required=False), dependant)
     assert "2026-01-03 to 2026-01-05" in bank.deploy(
-        file=[hourly("tick", cron=EARLY, required=False, **FROM_THE_6TH)], options=""
+        file=[hourly("tick", cron=EARLY, required=False, **FROM_THE_6TH)], options="--force"
     )
     bank.run_until("01-04T12:00")
     bank.paste(bank.alert())

@@ -103,6 +103,8 @@ def test_the_runs_of_a_deleted_schedule_can_be_cancelled(queue):
 
 def test_prune_prints_what_can_still_start(queue, tmp_path):
     path = tmp_path / "schedules.toml"
+    path.write_text('[[schedule]]\nnamespace = "demo"\nname = "tick"\nevery = "1m"\ncommand.argv = ["true"]')
+    queue.cli(f"apply -f {path}")
     path.write_text('[[schedule]]\nnamespace = "demo"\nname = "other"\nevery = "1h"\ncommand.argv = ["other"]')
     assert f"3 runs can still start; to cancel: {CANCEL} --pending" in queue.warnings(f"apply -f {path} --prune --yes")
 

@@ -252,7 +252,8 @@ async def test_an_apply_that_links_two_schedules_makes_their_waiting_applies_tak
         pytest.param(hourly("old"), {}, False, id="former name"),
         pytest.param(hourly("new", after="tick"), {}, False, id="dependant"),
         pytest.param(hourly("report"), {}, False, id="former dependant"),
-        pytest.param(hourly("new"), {"source": "file", "prune": "true"}, False, id="pruning"),
+        pytest.param(hourly("new"), {"source": "file", "set": "new", "prune": "true"}, False, id="pruning"),
+        pytest.param(hourly("new"), {"source": "file", "set": "new"}, False, id="set"),
     ],
 )
 async def test_only_independent_applies_are_replicated_together(site, monkeypatch, other, query, is_independent, order):
@@ -417,7 +418,7 @@ def test_a_retimed_load_runs_again_without_its_payout(site, is_declared):
     dependants = [hourly("check", after="load", idempotent=True), payout("check")]
     site.deploy(file=[load(6), *dependants])
     site.advance(6, work=True)
-    note = site.deploy(file=[load(7), *dependants * is_declared], options="")
+    note = site.deploy(file=[load(7), *dependants * is_declared], options="" if is_declared else "--force")
     assert f"demo/tick will skip {at(7)}" in note
     assert (paid_until(site, 31), site.launched["check"], skipped_repeats(site)) == ([6, 31], [6, 7, 31], surplus(7))
     site.cli(f"backfill {occurrence(7)} --force")

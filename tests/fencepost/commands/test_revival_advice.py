@@ -17,7 +17,9 @@ async def deploy(site, minute, *schedules):
     """Apply the whole set at a time, strictly and with pruning, and return the warnings."""
     site.clock.now_ms = max(site.clock.now_ms, site.at_ms(minute))
     body = {"schedules": [schedule("other", cron=None, manual=True, required=False), *schedules]}
-    return (await site.post("/v1/apply", body, source="file", prune="true", strict="true")).get("warnings", [])
+    return (await site.post("/v1/apply", body, source="file", set="shop", prune="true", strict="true")).get(
+        "warnings", []
+    )
 
 
 async def removed_at_seven(removal, *schedules):

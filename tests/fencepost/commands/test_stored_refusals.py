@@ -227,11 +227,8 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
     monkeypatch.setattr(partial_apply, "MIN_STEP", 2)
     monkeypatch.setattr(pruning, "MAX_ROWS", 3)
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
-    for name in "abcde":
-        assert (
-            shop.post("/v1/apply", {"schedules": [TICK | HARMLESS | {"name": name}]}, source="file", set="old").status
-            == 200
-        )
+    old = {"schedules": [TICK | HARMLESS | {"name": name} for name in "abcde"]}
+    assert shop.post("/v1/apply", old, source="file", set="old").status == 200
     prune = {"source": "file", "set": "old", "prune": "true", "namespaces": "demo"}
     submit = shop.live.submit
 

@@ -26,7 +26,7 @@ def write(tmp_path, settings, calendar=""):
 )
 def test_half_a_business_calendar_is_noted_by_validate_and_apply(tmp_path, exclude, expected):
     path = write(tmp_path, f'cron = "0 9 * * mon"\n{SHIFT}exclude = {exclude}\n', BANK)
-    body = load_schedule_files([path])
+    body = msgspec.structs.replace(load_schedule_files([path]), sources=msgspec.UNSET)
     _, notes = validate(body, 1_800_000_000_000)
     assert notes == expected
     with Client() as client:

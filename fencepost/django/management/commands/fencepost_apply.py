@@ -8,13 +8,13 @@ from fencepost.django.cli_command import CliCommand
 
 _FLAGS: Final = {
     "dry-run": "show the changes without applying them; exit with 10 if there are any",
-    "prune": "also delete the schedules that this set declared before and now omits, in the namespaces that it uses",
+    "prune": "also delete the schedules that this project or set declared before and now omits, in the namespaces that it uses",
     "strict": "also refuse an apply that infers a rename, or only might repeat or drop work",
     "yes": "prune without asking for confirmation",
     "force": "apply although it would repeat work that is not idempotent, or lose required work without a record",
 }
 _VALUES: Final = {
-    "set": "name of this deployment's definitions, which only an apply with the same name prunes",
+    "set": "name of the set that owns these definitions; needed if two projects share a namespace",
     "config": "client configuration (default: $FENCEPOST_CLIENT_SECRET or $FENCEPOST_CONFIG, then .fencepost/operator.toml)",
     "key": "operation key, to retry a change whose outcome is unknown",
     "because": "reason to record in the audit log",

@@ -19,7 +19,24 @@ def source_of(op: Apply, index: int) -> AppliedBy | None:
     """Return the source of an apply's definition, or None if the caller named no source."""
     if not op.origin:
         return None
+    if op.origin.ownership:
+        return op.origin.ownership.sources[index]
     return AppliedBy("code" if index < op.origin.from_code else op.origin.source, op.origin.set_name)
+
+
+def owner_after(op: Apply, stored: Schedule | None, source: AppliedBy | None) -> tuple[AppliedBy | None, str | None]:
+    """Return the `applied_by` and `applied_with` of a row after `source` applies it. An edit by name keeps both."""
+    live = stored if stored is not None and stored.deleted_ms is None else None
+    if source is None:
+        return (None, None) if live is None else (live.applied_by, live.applied_with)
+    if not (op.origin and op.origin.ownership):
+        return source, None
+    if source.set_name is not None:
+        return source, op.origin.ownership.applied_with
+    # A client before 0.12.0 names no owner, but shows that a definition of nobody's now comes from a file or code.
+    if live is None or (live.set_name is None and source.kind != "client"):
+        return source, None
+    return live.applied_by or source, live.applied_with
 
 
 def declared_former_names(op: Apply, spec: ScheduleSpec) -> tuple[str, ...]:
@@ -53,13 +70,14 @@ def _ended_entries(stored: Schedule, name: str, source: AppliedBy | None) -> lis
     """
     if stored.spec.name != name:
         return [name_entry(stored.spec.name, each) for each in (source, stored.applied_by or source)]
-    is_taken_over = stored.deleted_ms is None and stored.applied_by not in {None, source}
+    old = stored.applied_by and stored.applied_by.lineage
+    is_taken_over = stored.deleted_ms is None and old not in {None, source and source.lineage}
     return [name_entry(name, stored.applied_by)] if is_taken_over and stored.source != "client" else []
 
 
 def name_entry(name: str, source: AppliedBy | None) -> str:
     """Return `NAME[:SOURCE[:SET]]`. A rollback applies a name as its former source, whoever has edited the row since."""
-    return ":".join(filter(None, (name, *(source or ()))))
+    return ":".join(filter(None, (name, *(source.lineage if source else ()))))
 
 
 def names_to_look_up(op: Apply, spec: ScheduleSpec, row: Schedule | None) -> Sequence[str]:

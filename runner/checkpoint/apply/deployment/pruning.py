@@ -5,6 +5,8 @@ from collections import defaultdict
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from typing import Final, cast, get_args
 
+from msgspec import UNSET
+
 from fencepost.models.common import Source
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
@@ -13,7 +15,7 @@ from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup, group_of
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import After, AppliedBy, FullName, ScheduleSpec
 from fencepost.runner.target_fields import work_of
 
 MAX_ROWS: Final = 1_050
@@ -42,10 +44,17 @@ def namespaces_of(pruning: Pruning) -> list[str]:
     return sorted({namespace for each in pruning.namespaces.values() for namespace in each})
 
 
+def groups_of(sources: Iterable[AppliedBy], namespaces: Mapping[Source, Sequence[str]]) -> list[SourceGroup]:
+    """Return the group of each source in each of the namespaces of its kind."""
+    return [SourceGroup(namespace, set_name, kind) for kind, set_name in sources for namespace in namespaces[kind]]
+
+
 def pruned_groups(op: Apply) -> list[SourceGroup]:
     """Return the groups whose omitted schedules an apply prunes."""
     if not op.pruning:
         return []
+    if op.pruning.sources is not UNSET:
+        return groups_of(op.pruning.sources, op.pruning.namespaces)
     set_name = op.origin.set_name if op.origin else None
     if op.pruning.any_source:
         sources = (None, *get_args(Source))
@@ -63,25 +72,20 @@ def unsourced_groups(op: Apply) -> list[SourceGroup]:
 
 def split_omitted(op: Apply, pruning: Pruning, omitted: Iterable[Summary]) -> tuple[list[Summary], list[Summary]]:
     """Return the omitted definitions that an apply prunes, and the omitted schedules of other sources."""
-    reach = {(source, namespace) for source, each in pruning.namespaces.items() for namespace in each}
-    set_name, prunable, others = op.origin.set_name if op.origin else None, list[Summary](), list[Summary]()
+    groups, prunable, others = set(pruned_groups(op)), list[Summary](), list[Summary]()
     for each in omitted:
-        if _is_prunable(each, pruning, set_name, reach):
+        if SourceGroup(each.namespace, each.set_name, each.source) in groups and may_delete(pruning, each):
             prunable.append(each)
         elif not each.is_rule:
             others.append(each)
     return prunable, others
 
 
-def _is_prunable(
-    row: Summary, pruning: Pruning, set_name: str | None, reach: Container[tuple[str | None, str]]
-) -> bool:
-    """Return whether an apply of this set deletes a stored definition that it omits."""
-    if row.set_name != set_name:
-        return False
-    if row.is_rule and (pruning.rules == "none" or (pruning.rules == "namespace" and row.watches_cluster)):
-        return False
-    return pruning.any_source or (row.source, row.namespace) in reach
+def may_delete(pruning: Pruning, row: Summary) -> bool:
+    """Return whether a definition is a schedule, or a rule that the caller could apply."""
+    if not row.is_rule:
+        return True
+    return pruning.rules == "all" or (pruning.rules == "namespace" and not row.watches_cluster)
 
 
 def upstreams_among(db: sqlite3.Connection, rows: Iterable[Summary]) -> set[FullName]:

@@ -135,7 +135,10 @@ def _may_mean(spec: ScheduleSpec, source: AppliedBy | None, row: Schedule, store
         return True
     if source is None:
         return is_restrained  # the caller may be a rolled-back package that sends no source
-    return source == row.applied_by or name_entry(spec.name, source) in (row.former_names or "").split()
+    old = row.applied_by and row.applied_by.lineage
+    if source.lineage == AppliedBy("client", None):  # standard input may carry any file that has no set
+        return old is None or old.set_name is None
+    return source.lineage == old or name_entry(spec.name, source) in (row.former_names or "").split()
 
 
 def _choose_row(candidates: list[Schedule], namesake: Schedule | None, stored: Inventory) -> Schedule | None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment import moved_work, pruning, renames
+from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.inventory import Inventory, digests_of
 from fencepost.runner.checkpoint.apply.deployment.plan import (
     OTHER_SET,
@@ -39,20 +40,26 @@ def plan_deployment(op: Apply, stored: Inventory, now_ms: int) -> Deployment | O
 
 
 def _check_sets(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | None:
-    """Refuse to give another set's schedule a different target, as when two services have chosen one name."""
-    set_name = op.origin.set_name if op.origin else None
-    # `put_schedule` and a plain HTTP request edit a schedule by its name, and do not deploy a set of their own.
-    is_edit = not op.origin or (op.origin.source == "client" and set_name is None)
-    for spec in op.schedules:
+    """Refuse to give another set's schedule a different target, as when two services have chosen one name.
+
+    In an apply with `Ownership`, the owner has judged that for live schedules, because `force` can lift the refusal.
+    """
+    has_ownership = bool(op.origin and op.origin.ownership)
+    sources = [source_of(op, index) for index in range(len(op.schedules))]
+    own_sets = {None, *(source.set_name for source in sources if source)}
+    for spec, source in zip(op.schedules, sources, strict=True):
         row = plan.rows.get(spec.full_name)
-        if row is None or row.set_name in {None, set_name} or row.last_digest in digests_of(spec):
+        if row is None or row.set_name in own_sets or row.last_digest in digests_of(spec):
             continue
         is_live = row.deleted_ms is None
+        # `put_schedule` and a plain HTTP request edit a schedule by its name, and do not deploy a set of their own.
+        is_edit = source is None or (source.set_name is None and (has_ownership or source.kind == "client"))
         if is_edit:
-            if is_live:
+            if is_live and row.applied_by and row.applied_by.named_set:
                 plan.cautions.append(Caution("overwritten", spec.qualified_name, set=row.set_name))
         elif is_live:
-            return name_refusal(spec, row.spec.name, OTHER_SET, set=str(row.set_name))
+            if not has_ownership:
+                return name_refusal(spec, row.spec.name, OTHER_SET, set=str(row.set_name))
         elif row.was_pruned and (restraint := stored.restraint_of(row)):  # which the new work would inherit
             return name_refusal(spec, row.spec.name, OTHER_SET, restraint=restraint)
     return None

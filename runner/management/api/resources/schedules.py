@@ -50,6 +50,7 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.schedule_list import ScheduleList, scan_counts
 from fencepost.runner.management.definitions.spelling import decode_apply
 from fencepost.runner.management.deployment.footprint import read_footprint
+from fencepost.runner.management.deployment.ownership import named_namespaces
 from fencepost.runner.management.forms.endpoints import endpoint_body
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
@@ -111,7 +112,7 @@ def post_apply(request: Request) -> ParsedRequest:
     check_request(body, request.principal, may_be_empty=options.namespaces is not None)
     query = partial(prepare, body=body, principal=request.principal, options=options)
     retry = partial(prepare_retry, body, request.principal, options)
-    namespaces = frozenset(each.namespace for each in body.schedules)
+    namespaces = frozenset(name.partition("/")[0] for name in body.definition_names).union(named_namespaces(options))
     footprint = partial(read_footprint, body=body, options=options)
     change = DeferredChange(query, retry=retry, locked_namespaces=namespaces, footprint=footprint)
     return Read(query) if options.dry_run else change

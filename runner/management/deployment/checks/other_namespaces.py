@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
+from fencepost.models.common import Source
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
@@ -30,16 +31,17 @@ def check_other_namespaces(context: Context) -> Iterator[Finding]:
     op, plan, version = context.op, context.plan, context.commit.version
     if not op.origin or op.origin.source == "client":
         return
-    handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *context.declared, *(op.withdrawn or ())}
+    handled = context.handled
     set_name, visible = op.origin.set_name, context.request.principal.namespaces
     by_name = {
-        (name, source_of(op, index)): spec
+        (name, source): spec
         for index, spec in enumerate(op.schedules)
         if not spec.is_rule and (set_name or plan.live_row(spec) is None)
         for name in (spec.name, *declared_former_names(op, spec))
+        for source in _sources_of_namesakes(source_of(op, index), op.origin.source)
     }
-    names = {name for name, _ in by_name}
-    namesake_ids = find_namesakes(context.db, names, handled, set_name, visible, MAX_ROWS) if names else []
+    wanted = {(name, source.set_name) for name, source in by_name}
+    namesake_ids = find_namesakes(context.db, wanted, handled, visible, MAX_ROWS) if wanted else []
     pairs = list(_pair_by_name(plan, by_name, schedule_lists.by_id(context.db, namesake_ids)))
 
     reported = {spec.full_name for spec, _ in pairs}
@@ -59,10 +61,18 @@ def check_other_namespaces(context: Context) -> Iterator[Finding]:
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
 
 
+def _sources_of_namesakes(source: AppliedBy | None, kind: Source) -> list[AppliedBy]:
+    """Return the sources under which a definition may be stored elsewhere. Without a set, it may be unadopted there."""
+    assert source is not None, "the apply has an origin"
+    if source.named_set is not None:
+        return [source]
+    return [source, AppliedBy(kind if source.kind == "client" else source.kind, None)]
+
+
 def _pair_by_name(
-    plan: Deployment, by_name: Mapping[tuple[str, AppliedBy | None], ScheduleSpec], rows: Iterable[Schedule]
+    plan: Deployment, by_name: Mapping[tuple[str, AppliedBy], ScheduleSpec], rows: Iterable[Schedule]
 ) -> Iterator[tuple[ScheduleSpec, Schedule]]:
-    unpaired = dict(by_name)
+    unpaired = dict[tuple[str, AppliedBy | None], ScheduleSpec](by_name.items())
     for row in rows:
         key = (row.spec.name, row.applied_by)
         spec = unpaired.get(key)
@@ -111,7 +121,7 @@ def _may_be_copy(spec: ScheduleSpec, row: Schedule, *, is_new: bool) -> bool:
     """Return whether a definition may do the work of its namesake in another namespace."""
     target = default_target(spec)
     other = default_target(row.spec)
-    if row.set_name is None:  # only the target shows that they are related
+    if row.applied_by is None or row.applied_by.named_set is None:  # only the target shows that they are related
         return work_of(target) == work_of(other)
     # A move may come with an edit. Later applies keep warning for as long as both run one task or command.
     return is_new or task_or_work_of(target) == task_or_work_of(other)

@@ -1,56 +1,57 @@
 """Checks the sources of an apply's definitions, and what its pruning and renames leave behind."""
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Container, Iterator
 
-from fencepost.models.wording import MAX_NAMED, abbreviate
-from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
-from fencepost.runner.checkpoint.apply.deployment.pruning import unsourced_groups
+from fencepost.models.wording import abbreviate
+from fencepost.runner.checkpoint.apply.deployment.former_names import owner_after, source_of
+from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
 from fencepost.runner.checkpoint.apply.write_schedules import pause_after
+from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.tables import outstanding, schedule_lists, schedule_sources
+from fencepost.runner.checkpoint.tables import outstanding, schedule_lists
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
-from fencepost.runner.schedule_spec import AppliedBy
-
-_MAX_COUNTED: Final = 1_000 + MAX_NAMED
+from fencepost.runner.management.deployment.ownership import describe_source, own_sources
+from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import AppliedBy, ScheduleSpec
+from fencepost.runner.target_fields import work_of
 
 
 def check_sources(context: Context) -> Iterator[Finding]:
-    """Find the definitions that change their source, return paused, or are another's and pruned."""
+    """Find the definitions that change their source, or return paused."""
     return group_findings(_find_source_changes(context), label=lambda names: [abbreviate(names)])
 
 
 def _find_source_changes(context: Context) -> Iterator[Finding]:
-    op, plan = context.op, context.plan
+    op, own = context.op, set(own_sources(context.request, context.commit))
     for index, spec in enumerate(op.schedules):
-        if (row := plan.rows.get(spec.full_name)) is None:
+        if (row := context.plan.rows.get(spec.full_name)) is None:
             continue
-        if row.deleted_ms is not None and not pause_after(spec, row, context.commit.now_ms)[0]:
-            yield Finding(Code.RETURNS_PAUSED, "/".join(spec.full_name))
-        source = source_of(op, index)
-        if row.deleted_ms is None and row.applied_by and source and row.applied_by != source:
-            facts = {"old": _describe(row.applied_by), "new": _describe(source)}
-            yield Finding(Code.TAKEN_OVER, "/".join(spec.full_name), facts)
-    for row in plan.removed if op.pruning and op.pruning.any_source else ():
-        if row.applied_by and row.source != "file":
-            yield Finding(
-                Code.PRUNED_FROM_OTHER_SOURCE, "/".join(row.spec.full_name), {"old": _describe(row.applied_by)}
-            )
+        if row.deleted_ms is not None:
+            if not pause_after(spec, row, context.commit.now_ms)[0]:
+                yield Finding(Code.RETURNS_PAUSED, spec.qualified_name)
+            continue
+        new, _ = owner_after(op, row, source_of(op, index))
+        if new is not None and (code := _takeover_code(spec, row, new, own)):
+            facts = {"old": describe_source(row.applied_by), "new": describe_source(new)}
+            yield Finding(code, spec.qualified_name, facts)
 
 
-def check_unsourced(context: Context) -> Iterator[Finding]:
-    """Find the omitted schedules in the pruned namespaces that stay, because they have no recorded source."""
-    continued_ids = context.plan.continued_ids
-    names: list[str] = []
-    for group in unsourced_groups(context.op):
-        found = schedule_sources.first_schedules(context.db, group, _MAX_COUNTED + 1 + len(continued_ids))
-        names += [f"{group.namespace}/{name}" for name, each in found.items() if each not in continued_ids]
-        if len(names) > _MAX_COUNTED:
-            yield Finding(Code.UNSOURCED, f"{', '.join(names[:MAX_NAMED])} and over {_MAX_COUNTED - MAX_NAMED} more")
-            return
-    if names:
-        yield Finding(Code.UNSOURCED, abbreviate(names))
+def _takeover_code(spec: ScheduleSpec, row: Schedule, new: AppliedBy, own: Container[AppliedBy]) -> Code | None:
+    old = row.applied_by
+    if old is None or old == new or old in own:
+        return None
+    if old.set_name is None:  # it is adopted, but a program that has put it may put it again
+        return Code.TAKEN_OVER if old.kind == "client" else None
+    # Below cluster version 12, an edit by name takes a schedule from its set.
+    if new.set_name in {None, old.set_name} or _has_same_work(spec, row):
+        return Code.TAKEN_OVER
+    return Code.REPLACES_OTHER_SOURCE
+
+
+def _has_same_work(spec: ScheduleSpec, row: Schedule) -> bool:
+    # An earlier release may have stored the same call in another form, which only its digest reveals.
+    return work_of(default_target(spec)) == work_of(default_target(row.spec)) or row.digest in digests_of(spec)
 
 
 def check_reused_names(context: Context) -> Iterator[Finding]:
@@ -73,8 +74,3 @@ def check_outstanding_work(context: Context) -> Iterator[Finding]:
     for row in context.plan.removed:
         if count := outstanding.count_of_work(db, row.spec.namespace, row.schedule_id):
             yield Finding(Code.OUTSTANDING_DELETED, row.spec.qualified_name, {"count": count})
-
-
-def _describe(source: AppliedBy) -> str:
-    kind = "code" if source.kind == "code" else f"a {source.kind}"
-    return kind if source.set_name is None else f"{kind} of set {source.set_name}"

@@ -45,6 +45,7 @@ def _full_name(entry):
 
 def _with_advised_rename(release, printed):
     found = re.search(rf"/{release.name}: has the same work and times as {NAMESPACE}/([\w-]+)", printed)
+    found = found or re.search(rf'if you renamed it, add renamed_from = "({SCHEDULE}[\w-]*)"', printed)
     return replace(release, renamed_from=found[1]) if found else release
 
 
@@ -98,13 +99,14 @@ class Operator:
         await self._deploy(self.project.latest, "apply")
         self._oracle.ask(kept=frozenset(kept))
 
-    async def _apply(self, command, declarations, other_tables):
+    async def _apply(self, command, declarations, other_tables, *, is_other_source=False):
         self.named.update(declarations)
         if not self.uses_python:
             tables = other_tables | {"schedule": [file_table(*each) for each in declarations.items()]}
-            return await self._preview_and_apply(command, "-f", self.project.write_file(tables))
+            name = "other.toml" if is_other_source else "schedules.toml"
+            return await self._preview_and_apply(command, "-f", self.project.write_file(tables, name))
         with interfaces.declared(declarations):
-            return await self._preview_and_apply(command, "--tasks", interfaces.MODULE)
+            return await self._preview_and_apply(command, "--tasks", __name__ if is_other_source else interfaces.MODULE)
 
     async def _preview_and_apply(self, command, *words):
         """Apply and, if that prunes, require its dry run to show the same refusal, or renames and deletions."""
@@ -148,7 +150,7 @@ class Operator:
             if release.name is not None:
                 self._check_revival(intent, outcome)
                 self._defined(release, is_made_at_run_time=False)
-            elif not (intent.is_made_at_run_time and (self.uses_python or self.project.set_name)):
+            elif not intent.is_made_at_run_time:
                 self._oracle.required.check_stop_is_named(intent, outcome.notes)
                 pruned_s = self._cluster.now_s() if intent.is_defined else intent.pruned_s
                 await self._stop_planning(is_defined=False, pruned_s=pruned_s)
@@ -258,7 +260,8 @@ class Operator:
         intent = self._oracle.intent
         if former := sorted(intent.names - {intent.name}):
             name = f"{NAMESPACE}/{former[0]}"
-            outcome = await self._apply("apply", {name: self.project.settings("cleanup") | {"manual": True}}, {})
+            declarations = {name: self.project.settings("cleanup") | {"manual": True}}
+            outcome = await self._apply("apply", declarations, {}, is_other_source=True)
             if outcome.succeeded and outcome.value["schedules"][0]["outcome"] == "created":
                 await self._command("delete", name)
 
@@ -309,10 +312,12 @@ class Operator:
         self.named.add(self._schedule)
         if release.required:
             await self._scenario.subscribe()
+        # A schedule that a deployment owns stays its own.
+        has_no_owner = self._oracle.intent.is_made_at_run_time or not self._oracle.intent.is_defined
         if (await self._call("put_schedule", self._schedule, **settings)).succeeded:
             # The dependant keeps its setting.
             required = {*release.required} - {DEPENDANT} | {*self._oracle.intent.required} - {SCHEDULE}
-            self._defined(replace(release, required=tuple(sorted(required))), is_made_at_run_time=True)
+            self._defined(replace(release, required=tuple(sorted(required))), is_made_at_run_time=has_no_owner)
 
     async def delete(self):
         if (outcome := await self._change("delete", "delete", self._schedule)).succeeded:

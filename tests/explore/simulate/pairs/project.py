@@ -134,8 +134,8 @@ class Project:
                 found[name] |= self.as_required
         return {f"{NAMESPACE}/{name}": settings for name, settings in found.items()}
 
-    def write_file(self, tables):
-        path = self._folder / "schedules.toml"
+    def write_file(self, tables, name="schedules.toml"):
+        path = self._folder / name
         lines = [[f"[[{kind}]]", *_toml_pairs(each)] for kind, many in tables.items() for each in many]
         path.write_text("".join(f"{line}\n" for table in lines for line in table))
         return path

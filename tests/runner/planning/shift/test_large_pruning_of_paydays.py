@@ -26,10 +26,10 @@ async def test_every_step_leaves_its_waiting_paydays_outstanding(monkeypatch, co
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 3)
     payroll = await Payroll.declared(NEXT)
     names = [f"pay-{n:02}" for n in range(count)]
-    for name in names:
-        await payroll.apply(payroll.settings | {"name": name, "command": {"argv": [name]}}, source="file")
+    others = [payroll.settings | {"name": name, "command": {"argv": [name]}} for name in names]
+    await payroll.apply(payroll.settings, *others, source="file", set="hr")
     payroll.live_until("01-25 12:00")
-    reply = await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", prune="true")
+    reply = await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", set="hr", prune="true")
     assert sorted(each["name"] for each in reply["deleted"]) == [*names, "tick"]
     assert {name: payroll.outstanding(name) for name in names} == {name: {"01-25": "shift_removed"} for name in names}
 
@@ -43,7 +43,7 @@ def test_the_owner_replans_each_step(monkeypatch, tmp_path):
     tables = [_TABLE.format(name=f"pay-{n:02}") for n in range(20)]
     (tmp_path / "old.toml").write_text("".join(tables))
     (tmp_path / "new.toml").write_text(tables[0])
-    shop.cli("fencepost apply --file old.toml")
+    shop.cli("fencepost apply --file old.toml --set hr")
     shop.client.advance("36h")
-    shop.cli("fencepost apply --file new.toml --prune --yes")
+    shop.cli("fencepost apply --file new.toml --set hr --prune --yes")
     assert shop.cli("fencepost runs --outstanding").count("Skipped (shift_removed)") == 19

@@ -272,9 +272,9 @@ async def test_a_dependant_that_leaves_shadow_mode_follows_a_waiting_payday():
 
 async def test_pruning_a_schedule_leaves_a_waiting_payday_outstanding():
     payroll = await Payroll.declared(NEXT)
-    await payroll.apply(payroll.settings, source="file")
+    await payroll.apply(payroll.settings, source="file", set="hr")
     payroll.live_until("01-25 12:00")
-    await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", prune="true")
+    await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", set="hr", prune="true")
     assert payroll.row().was_pruned
     assert payroll.outstanding() == {"01-25": "shift_removed"}
 
@@ -381,8 +381,9 @@ async def test_a_stranded_payday_can_be_backfilled_at_once_although_shift_has_re
 async def test_a_revival_keeps_the_coming_dates_that_a_new_shift_left_unmoved():
     """Created on Monday, Tuesday to Thursday run on their own dates, and Friday waits for them."""
     payroll = await Payroll.declared({"to": "previous", "days": 3}, cron="0 9 * * 1-5", since="02-02 12:00")
+    await payroll.apply(payroll.settings, source="file", set="hr")
     payroll.live_until("02-03 12:00")
-    await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", prune="true")
+    await payroll.apply(PAYSLIPS | {"after": None, "cron": "0 0 1 1 *"}, source="file", set="hr", prune="true")
     assert payroll.row().was_pruned
     await payroll.edit()
     payroll.live_until("02-05 12:00")
@@ -406,10 +407,12 @@ async def test_a_backfill_does_not_repeat_a_retimed_date_whose_early_run_is_prun
 
 
 async def test_a_dependant_that_is_pruned_with_its_payroll_keeps_the_waiting_payday():
-    payroll = await Payroll.declared(NEXT, PAYSLIPS | {"retention_s": 3_600, "catch_up": {"window_s": 600}})
+    payslips = PAYSLIPS | {"retention_s": 3_600, "catch_up": {"window_s": 600}}
+    payroll = await Payroll.declared(NEXT, payslips)
+    await payroll.apply(payroll.settings, payslips, source="file", set="hr")
     payroll.live_until("01-25 12:00")
     other = {"name": "other", "after": None, "cron": "0 0 1 1 *", "command": {"argv": ["other"]}}
-    await payroll.apply(PAYSLIPS | other, source="file", prune="true")
+    await payroll.apply(PAYSLIPS | other, source="file", set="hr", prune="true")
     assert payroll.outstanding("payslips") == {"01-25": "not_succeeded"}
     await payroll.edit()
     payroll.live_until("01-27")
