@@ -6528,7 +6528,7 @@ components:
           - string
           - 'null'
         scheduled_for:
-          description: scheduled time, or trigger time of a manual run.
+          description: scheduled time, or trigger time of a manual run that names no period.
           type: string
         scheduled_until:
           type: 'null'

@@ -50,7 +50,7 @@ def describe_holder(holder: PeriodRecord) -> str:
     if holder.run_id is None:
         outcome = "done" if holder.result == "resolved_done" else "not needed"
         if holder.is_period_resolution:
-            return f"the resolution of {format_timestamp(holder.at_ms)}, which records it as {outcome}"
+            return f"a resolution made at {format_timestamp(holder.at_ms)}, which records it as {outcome}"
         return f"the occurrence due {format_timestamp(holder.until_ms)}, which is resolved as {outcome}"
     is_closed_by_person = holder.role == "decided" and holder.result == "closed"
     result = "a person cancelled or resolved" if is_closed_by_person else _RESULTS[holder.result]

@@ -220,7 +220,7 @@ def test_the_coming_occurrence_of_a_resolved_period_is_skipped_and_needs_nobody(
     if edit != "none":
         shop.edit(params={"dry_run": {"default": True}})
     assert f"will be skipped: the occurrence due {shop.at(APRIL)}" in resolve(shop, "2021-04", outcome)
-    assert "2021-04 is held by the resolution of" in shop.refused("trigger shop/pay --period 2021-04")
+    assert "2021-04 is held by a resolution made at" in shop.refused("trigger shop/pay --period 2021-04")
     shop.edit(**EDITS["work"])
     shop.edit(**EDITS[edit])
     delay = 10 if edit == "time" else 0

@@ -1,0 +1,34 @@
+"""The manual's commands for a named period, on real processes."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.support.processes import running_cluster, wait_for
+
+pytestmark = pytest.mark.processes
+
+YEARLY = """
+[[schedule]]
+namespace = "hr"
+name = "{name}"
+cron = "0 0 1 7 *"
+timezone = "Asia/Tokyo"
+once = {{ id = "{name}", per = "year" }}
+command.argv = ["sh", "-c", "echo $FENCEPOST_SCHEDULED_FOR $FENCEPOST_SCHEDULED_FOR_LOCAL >> {name}.log"]
+"""
+
+
+def test_a_command_receives_the_time_of_its_named_period_and_a_resolved_one_is_refused(tmp_path):
+    year = str(datetime.now(UTC).year + 1)
+    with running_cluster(tmp_path, voters=1) as cluster:
+        cluster.apply(YEARLY.format(name="rent") + YEARLY.format(name="lease"))
+        resolved = cluster.call("resolve", "hr/lease", "--period", year, "--done", "--because", "paid by bank transfer")
+        assert f"the occurrence due {year}-06-30T15:00:00Z" in resolved.stdout
+        assert cluster.call("trigger", "hr/lease", "--period", year).returncode == 1
+        assert cluster.call("trigger", "hr/rent", "--period", year).returncode == 0
+        log = tmp_path / "rent.log"
+        wait_for("its launch", lambda: log.exists() and log.read_text())
+        assert cluster.call("trigger", "hr/rent", "--period", year).returncode == 1
+    assert log.read_text() == f"{year}-06-30T15:00:00Z {year}-07-01T00:00:00+09:00\n"
+    assert not (tmp_path / "lease.log").exists()
