@@ -166,7 +166,7 @@ class Bank:
         end = (forecast.pause and forecast.pause.until) or now
         due = [each for each in forecast.coming.values() if each.due <= now and not forecast.is_covered(each, end)]
         self._advance(is_late=True)
-        return [each for each in due if each.day > doubted_until and before.get(each.day, each).due > now]
+        return [each for each in due if each.day > doubted_until and before.get(each.day, each).due > end]
 
     def _note_retiming(self, before):
         """The period that the former trigger has served may last until its next occurrence that is not excluded."""
