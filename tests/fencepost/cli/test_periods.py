@@ -215,6 +215,31 @@ async def test_a_missed_occurrence_of_a_resolved_period_needs_nobody():
     assert await site.periods() == {0: "outstanding", 1: "held", 2: "outstanding"}
 
 
+async def test_an_undo_makes_a_period_outstanding_after_its_skip_was_pruned():
+    site = await Payout.declared()
+    await site.printed(f"resolve demo/payout --period {site.date(0)} --done --because transfer")
+    site.occurrence(0)
+    site.prune(after_ms=40 * DAY * MINUTE_MS)
+    assert not site.run_ids()
+    await site.printed(f"resolve demo/payout --period {site.date(0)} --undo --because bounced")
+    (skip,) = site.run_ids()
+    assert len(await site.items()) == 1
+    await site.printed(f"rerun {skip}")
+    assert site.request_permit(skip) == "granted"
+
+
+async def test_a_pruned_run_still_blocks_its_named_period_under_a_new_id():
+    monthly = {"cron": "0 6 28 * *", "retention_s": 60, "params": PARAMS}
+    site = await Payout.declared(**monthly, once={"id": "old", "per": "month"})
+    following = {"period": site.date(31)[:7]}
+    site.succeed((await site.named("/v1/trigger", params={"dry_run": True}, **following))["run_id"])
+    site.prune(after_ms=8 * DAY * MINUTE_MS)
+    assert not site.run_ids()
+    await site.apply(schedule(**monthly, once={"id": "new", "per": "month"}))
+    refusal = await site.send("/v1/trigger", {"namespace": "demo", "name": "payout", **following})
+    assert b"period_possibly_held" in refusal.body
+
+
 async def confirm(pages, action, period, **choices):
     """Submit the dialog of an action on a period, and return the outcome."""
     dialog = await pages.get(f"act/{action}?schedule=demo/payout&period={period}")

@@ -150,14 +150,6 @@ def test_both_periods_stay_paid_after_an_edit_of_once(once):
     assert (shop.paid_until(MAY), shop.outstanding()) == ([MARCH, APRIL, MAY], [])
 
 
-def test_a_pruned_run_still_blocks_its_period_under_a_new_id():
-    shop = OnceShop(**MONTHLY, retention="1d")
-    trigger(shop, "2021-04", "--param dry_run=true")
-    shop.go_to(APRIL - 1, 0)
-    shop.edit(once={"id": "other", "per": "month"})
-    assert (shop.paid_until(MAY), shop.outstanding()) == ([MARCH, MAY], [("pay", "period_held")])
-
-
 @pytest.mark.parametrize("is_paused", [False, True])
 @pytest.mark.parametrize("cron", ["0 9 10 * *", "0 9 20 * *"])
 def test_the_dependant_of_a_period_that_was_paid_ahead_is_offered_once(cron, is_paused):
@@ -327,9 +319,9 @@ def test_a_dependant_can_be_resolved_ahead():
     assert (shop.paid_until(2, "report"), [name for name, _ in shop.outstanding()]) == ([2], ["pay"])
 
 
-@pytest.mark.parametrize(("day", "retention"), [(1, "400d"), (MARCH + 1, "400d"), (MARCH + 15, "1d")])
-def test_an_undo_leaves_the_period_due_or_outstanding(day, retention):
-    shop = OnceShop(**MONTHLY, retention=retention)
+@pytest.mark.parametrize("day", [1, MARCH + 1])
+def test_an_undo_leaves_the_period_due_or_outstanding(day):
+    shop = OnceShop(**MONTHLY)
     resolve(shop, "2021-03")
     shop.go_to(day, 0)
     resolve(shop, "2021-03", "undo")
