@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from fencepost.runner.management.deployment.checks import copies
+from fencepost.runner.management.deployment.checks import copies, omissions
 from tests.explore.simulate.pairs.plans import INTERFACES, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
@@ -41,5 +41,6 @@ def test_a_new_timeout_does_not_hide_the_copy():
 
 def test_the_bank_detects_a_copy_that_the_apply_overlooks(monkeypatch):
     monkeypatch.setattr(copies._CopyFinder, "find", lambda *_: ())
+    monkeypatch.setattr(omissions, "_is_running", lambda *_: False)
     result = rename(set_name="payments", idempotent=False)
     assert any(each.startswith("invariant 32") for each in result.violations), result.violations
