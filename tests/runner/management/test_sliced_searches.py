@@ -83,7 +83,7 @@ async def test_an_edit_during_a_freeze_brings_a_deadline_forward(edit, late):
     await site.post("/v1/freeze", {})
     site.clock.now_ms += 120 * MINUTE_MS
     assert await late_names(site) == []
-    await site.apply(edit)
+    await site.post("/v1/apply", {"schedules": [edit]}, force="true")
     site.clock.now_ms += 120 * MINUTE_MS
     assert await late_names(site) == late
 
