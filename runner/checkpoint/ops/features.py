@@ -198,6 +198,8 @@ class Feature(Enum):
     """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""
     UNRETRIED_LEFTOVERS = 12
     """An attempt that was interrupted because its background processes were killed is not retried, even if idempotent."""
+    BACKFILL_REPEATS = 12
+    """A backfill omits the occurrence that a retiming added to a period, if it also runs that period's earlier one."""
     PARTLY_PAUSED = 12
     """A pause under `shift` remembers the definition at its start, and its end can skip an occurrence as `partly_paused`."""
     NOT_IDEMPOTENT_BY_DEFAULT = 12

@@ -329,6 +329,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         include_skipped: also run occurrences that were skipped, unless that was deliberate.
         force: also run occurrences that may have run but have no recorded launch.
         shifted: those of `instants` whose period may have been served at another time.
+        repeats: those of `instants` that it omits, because it runs their period's occurrence from before a retiming.
         slices: where `instants` lie in skip ranges.
         succeeded: `force` also applies to occurrences whose work reported success.
         running: those of `instants` whose work a connected worker lists as running.
@@ -356,6 +357,7 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     is_single: bool | UnsetType = UNSET
     moved_ms: dict[int, int] | UnsetType = UNSET
     once_decides: bool | UnsetType = UNSET
+    repeats: tuple[int, ...] | UnsetType = UNSET
 
 
 class Moved(Struct, frozen=True, gc=False):

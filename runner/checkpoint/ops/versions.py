@@ -13,6 +13,7 @@ from fencepost.runner.schedule_spec import Moves, ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
+    (Backfill, "repeats"): Feature.BACKFILL_REPEATS,
     (Moves, "pause_start"): Feature.PARTLY_PAUSED,
     (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
     ResolvePeriod: Feature.NAMED_PERIODS,

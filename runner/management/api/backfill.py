@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
 )
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice, Unplanned
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
@@ -223,6 +224,8 @@ def _change_or_preview(
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
     if once_decides(db, schedule, commit.version):
         op = replace(op, once_decides=True)
+    if not op.force and Feature.BACKFILL_REPEATS.is_in(commit.version):
+        op = _with_repeats(commit, op, schedule)
     if op.force and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)
         if not fleet.has_listed_all() and _runs_restored(commit, op):
@@ -251,6 +254,19 @@ def _with_outstanding(db: sqlite3.Connection, op: Backfill, schedule: Schedule) 
     owed_ms = {at_ms for at_ms, record in records.items() if record is not None and is_outstanding(record)}
     unplanned = tuple(each for each in op.unplanned if each.at_ms not in owed_ms)
     return replace(op, instants=tuple(sorted({*op.instants, *owed_ms})), unplanned=unplanned)
+
+
+def _with_repeats(commit: Commit, op: Backfill, schedule: Schedule) -> Backfill:
+    """Name the occurrences that become surplus as soon as an earlier one of the same backfill has its run."""
+    periods = [
+        each for each in schedule.served_periods if each.guards(schedule.spec) and any(map(each.covers, op.instants))
+    ]
+    if not periods or isinstance(checked := check_backfill(commit, op), OpResult):
+        return op
+    chosen_ms = checked[1].chosen
+    served = [each for each in periods if any(each.start_ms <= at_ms < each.from_ms for at_ms in chosen_ms)]
+    repeats = tuple(at_ms for at_ms in chosen_ms if any(each.covers(at_ms) for each in served))
+    return replace(op, repeats=repeats or UNSET)
 
 
 def _with_moved_times(db: sqlite3.Connection, op: Backfill, schedule: Schedule) -> Backfill:

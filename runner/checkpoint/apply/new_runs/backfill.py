@@ -124,6 +124,10 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
     selection = select(commit, schedule, op)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         selection = _without_known_work(commit, schedule, op, selection)
+    if op.repeats:
+        selection = _without(
+            selection, {at_ms: EARLIER_DEFINITION for at_ms in op.repeats if at_ms in selection.chosen}
+        )
     if blocked := once_backfills.find_blocked(commit, schedule, op, selection.chosen):
         selection = _without(selection, blocked)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE):

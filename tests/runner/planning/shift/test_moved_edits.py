@@ -553,3 +553,16 @@ async def test_the_advice_on_a_repeat_asks_for_a_check_if_only_missing_history_c
     assert payroll.outstanding() == {"01-28": "earlier_definition"}
     advice = describe(payroll.db, payroll.record("01-28"), without_polls, VERSION)
     assert ("check whether that work was done" in advice.guidance) == is_pruned
+
+
+@pytest.mark.parametrize("shift", [None, NEXT])
+async def test_one_backfill_does_not_run_a_date_at_both_its_former_and_its_new_time(shift):
+    payroll = await Payroll.declared(shift, since="02-02 12:00", cron="0 6 * * *")
+    payroll.jump_to("02-03 08:00")
+    await payroll.edit(cron="0 9 * * *")
+    await payroll.change("disable")
+    payroll.live_until("02-04 12:00")
+    await payroll.change("enable")
+    reply = await payroll.in_range("backfill", "02-03 00:00", "02-04 12:00", include_skipped=True)
+    assert [nominal for nominal, _ in payroll.payments] == ["02-03 06:00", "02-04"]
+    assert {"scheduled_for": format_timestamp(ms("02-03")), "why": "earlier_definition"} in reply["left"]
