@@ -11,10 +11,12 @@ from random import Random
 
 import pytest
 
+from fencepost.process.schedule_follower import ScheduleFollower
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.planning.due_schedules import next_fire_time_of
+from tests.support import incident
 from tests.support.console import console
 from tests.support.deployments import toml_file
 from tests.support.live_management import NAME
@@ -525,3 +527,18 @@ async def test_warnings_and_next_predict_every_payment_among_random_edits(seed):
         desk.live_until(text_of(until_ms))
         assert desk.payments[paid:] == [(short(at), short(due)) for at, due in listed if ms(short(due)) <= until_ms]
     assert desk.payments or desk.outstanding()
+
+
+async def test_up_names_the_payday_that_it_skipped_while_the_schedule_was_missing_from_its_file(tmp_path):
+    desk, path, lines = Desk(), tmp_path / "schedules.toml", []
+    other = NAME | {"name": "other", "cron": "0 0 1 1 *", "command": {"argv": ["other"]}}
+    both = [desk.settings | {"shift": PREVIOUS}, other]
+    client = incident.client(desk.owner)
+    follower = ScheduleFollower(path, tmp_path / "followed", client, lines.append, desk.clock.wall_ms)
+    desk.clock.now_ms = ms("01-21")
+    for definitions, until in ((both, "01-22"), ([other], "01-24"), (both, "01-31")):
+        path.write_text(toml_file(definitions))
+        await asyncio.to_thread(follower.apply_if_changed)
+        desk.live_until(until)
+    assert f"{SUNDAY} is outstanding" in "\n".join(lines)
+    assert (desk.payments, desk.outstanding()) == ([], {"01-25": "partly_paused"})
