@@ -11365,13 +11365,13 @@ components:
           maxLength: 255
           minLength: 1
         definitions:
-          description: the NAMESPACE/NAME of the schedules and notification rules that it declares.
+          description: the NAMESPACE/NAME of the schedules and notification rules that it declares. By default,
+            all those that no other source lists.
           type: array
           items:
             type: string
             pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?/[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           maxItems: 1100
-          default: []
     SpanForm:
       description: Occurrence counts for one time bucket.
       type: object

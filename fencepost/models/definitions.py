@@ -260,12 +260,13 @@ class SourceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         name: the base name of the file, or the name of the module.
-        definitions: the NAMESPACE/NAME of the schedules and notification rules that it declares.
+        definitions: the NAMESPACE/NAME of the schedules and notification rules that it declares. By default, all those
+            that no other source lists.
     """
 
     kind: Literal["code", "file"]
     name: Annotated[str, Meta(min_length=1, max_length=255)]
-    definitions: Annotated[tuple[QualifiedName, ...], Meta(max_length=MAX_SCHEDULES + MAX_RULES)] = ()
+    definitions: Annotated[tuple[QualifiedName, ...], Meta(max_length=MAX_SCHEDULES + MAX_RULES)] | UnsetType = UNSET
 
 
 class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):

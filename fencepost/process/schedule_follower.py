@@ -77,7 +77,7 @@ def _load_watched_file(file: Path | None, modules: Sequence[str], *, allow_empty
         files = [] if file is None else [file]
         return load_in_new_process(files, modules, allow_empty=allow_empty or not files)
     body = load_schedules(file, allow_empty=allow_empty)
-    source = file_source(file, body)
+    source = file_source(file)
     return Loaded(replace(body, sources=(source,) if source else ()), notes=source_notes(body, has_modules=False))
 
 

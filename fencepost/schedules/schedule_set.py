@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.errors import InputError, InputErrors
 from fencepost.models.definitions import ApplyBody, SourceBody
 from fencepost.schedules.declared_file import Declared, DeclaredFile
@@ -38,7 +40,7 @@ def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow
             continue
         bodies.append(body)
         if isinstance(path, Path):
-            file_sources.append(file_source(path, body))
+            file_sources.append(file_source(path, body if len(sources) > 1 else None))
         for name, definition in _named_definitions(body):
             other, earlier = defined.setdefault(name, (path, definition))
             if other != path and not (
@@ -57,12 +59,16 @@ def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow
     )
 
 
-def file_source(path: Path, body: ApplyBody) -> SourceBody | None:
-    """Return a file as the owner of its definitions. Standard input and pipes have no name that could own any."""
+def file_source(path: Path, body: ApplyBody | None = None) -> SourceBody | None:
+    """Return a file as the owner of its definitions. Standard input and pipes have no name that could own any.
+
+    Args:
+        body: its definitions, unless it is the only source. Listing those could push a request over its size limit.
+    """
     if path == STDIN or path.absolute().parent in _DESCRIPTOR_FOLDERS or not path.is_file():
         return None
     name = os.fsencode(path.name).decode(errors="replace")
-    return SourceBody("file", name, tuple(body.definition_names))
+    return SourceBody("file", name, UNSET if body is None else tuple(body.definition_names))
 
 
 def _load_file(path: Path, *, allow_empty: bool) -> ApplyBody:

@@ -75,8 +75,14 @@ def with_ownership(request: ApplyRequest, op: Apply, commit: Commit) -> Apply:
 def _source_of_each(body: ApplyBody, op: Apply) -> tuple[AppliedBy, ...]:
     if body.sources is UNSET or (op.origin and op.origin.set_name):
         return tuple(source_of(op, index) or _NOBODY for index in range(len(op.schedules)))
-    owners = {name: AppliedBy.implicit(each.kind, each.name) for each in body.sources for name in each.definitions}
-    return tuple(owners.get(spec.qualified_name, _NOBODY) for spec in op.schedules)
+    owners, default = dict[str, AppliedBy](), _NOBODY
+    for each in body.sources:
+        source = AppliedBy.implicit(each.kind, each.name)
+        if each.definitions is UNSET:
+            default = source
+        else:
+            owners |= dict.fromkeys(each.definitions, source)
+    return tuple(owners.get(spec.qualified_name, default) for spec in op.schedules)
 
 
 def describe_source(source: AppliedBy | None) -> str:

@@ -8,12 +8,14 @@ import re
 import sys
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.process.schedule_follower import ScheduleFollower
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, VERSION
 from fencepost.runner.management.deployment.checks import omissions
+from fencepost.schedules.schedule_set import load_schedule_files
 from tests.support import incident, management
 from tests.support.deployments import Site, hourly, python_module, rule, toml_file
 from tests.support.occurrences import at
@@ -397,6 +399,11 @@ def test_any_file_name_can_own_a_schedule(site, name):
         site.cli(f"apply -f '{path}' {PRUNE}")
     assert site.names() == {"c"}
     assert site.row("c").earlier_names == ["a"]
+
+
+def test_a_single_file_does_not_enlarge_its_request_by_listing_its_schedules(site):
+    (site.folder / "jobs.toml").write_text(toml_file([hourly("long-name", "pay")]))
+    assert msgspec.json.encode(load_schedule_files([site.folder / "jobs.toml"])).count(b"long-name") == 1
 
 
 @pytest.mark.parametrize("query", [{}, {"source": "client"}, {"source": "code"}, {"source": "file", "set": "shop"}])
