@@ -218,11 +218,12 @@ async def test_a_pause_is_not_judged_by_the_definition_of_an_earlier_one(catch_u
 
 @pytest.mark.parametrize("is_deleted", [False, True])
 async def test_a_removal_in_a_pause_leaves_an_early_payday_outstanding(is_deleted):
-    payroll = await Payroll.declared(PREVIOUS)
+    payroll = await Payroll.declared(PREVIOUS, *([] if is_deleted else [PAYSLIPS]))
     await payroll.change("disable")
     payroll.live_until("01-24")
     await (payroll.change("delete") if is_deleted else payroll.edit(shift=None))
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
+    assert is_deleted or payroll.outstanding("payslips") == {"01-25": "not_succeeded"}
 
 
 async def test_a_pause_loses_no_payday_at_the_previous_cluster_version():

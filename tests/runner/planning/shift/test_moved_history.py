@@ -243,6 +243,14 @@ async def test_an_edit_in_a_freeze_after_a_restore_decides_whether_its_skip_need
     assert payroll.payments == payments
 
 
+async def test_a_payday_that_a_restored_pause_does_not_excuse_may_have_been_paid():
+    payroll = await Payroll.declared(PREVIOUS)
+    await payroll.change("disable")
+    payroll.restore_at(payroll.back_up(), "01-24")
+    await payroll.change("enable")
+    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "restored"})
+
+
 async def test_a_restored_pause_does_not_excuse_a_payday_that_an_apply_moves_to_before_it():
     payroll = await Payroll.declared(NEXT)
     payroll.live_until("01-25 12:00")
