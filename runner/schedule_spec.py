@@ -472,11 +472,16 @@ class ServedPeriod(Struct, frozen=True):
 
 
 class Omission(Struct, frozen=True):
-    """The former occurrence of a period of `once` that an edit left without one. Its offset gives its local date."""
+    """The former occurrence of a period that an edit left without one. Its offset gives its local date.
+
+    Attributes:
+        has_no_skip: the edit recorded no skip for this period, so a record whose date is only a guess is not of it.
+    """
 
     at_ms: int
     utc_offset_s: int
     per: Per
+    has_no_skip: bool | UnsetType = UNSET
 
 
 def counts_from_apply(trigger: TriggerSpec) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import (
     SharedPeriod,
     Span,
@@ -17,7 +18,7 @@ from fencepost.runner.calendar.periods import (
     times_within,
     unbounded,
 )
-from fencepost.runner.calendar.retiming import History, count_passed, last_occurrence_ms
+from fencepost.runner.calendar.retiming import History, count_passed, is_counted_by_date, last_occurrence_ms
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.timing import Timing
 from fencepost.runner.schedule_spec import AnyOf, At, Every, ServedPeriod, at_times, counts_from_apply
@@ -48,7 +49,7 @@ def find_served_periods(
     if isinstance(new.trigger, At) or counts_from_apply(new.trigger):
         served = []
     elif isinstance(new.trigger, Every):
-        served = list(_served_interval(unbounded(old), new, last_ms, now_ms))
+        served = list(_served_interval(unbounded(old), new, last_ms, earlier, now_ms))
     else:
         current = [each for each in earlier if each.start_ms <= now_ms < each.end_ms]
         history = history._replace(last_ms=last_ms)
@@ -71,7 +72,9 @@ def _without_listed_times(timing: Timing) -> Timing:
     return replace(timing, trigger=recurring[0] if len(recurring) == 1 else AnyOf(recurring))
 
 
-def _served_interval(old: Timing, new: Timing, last_ms: int | None, now_ms: int) -> Iterator[ServedPeriod]:
+def _served_interval(
+    old: Timing, new: Timing, last_ms: int | None, earlier: Sequence[ServedPeriod], now_ms: int
+) -> Iterator[ServedPeriod]:
     """Yield the period that lasts until half an interval after the last occurrence, unless it is over."""
     assert isinstance(new.trigger, Every)
     first = next_run(replace(new, start_ms=None, end_ms=None), now_ms)
@@ -86,6 +89,10 @@ def _served_interval(old: Timing, new: Timing, last_ms: int | None, now_ms: int)
     if now_ms < end_ms:
         # The last occurrence may have been skipped, and one shortly before it have run.
         start_ms = min(last_ms, first.at_ms - half_ms)
+        # If it was skipped as a repeat, the run of its local period is earlier still.
+        for each in earlier if is_counted_by_date(new.trigger) else ():
+            if each.dates and each.covers(last_ms) and day_of(new, first.at_ms) <= each.dates[1]:
+                start_ms = min(start_ms, each.start_ms)
         yield ServedPeriod(start_ms, end_ms, passed=1, last_ms=last_ms, from_ms=now_ms + 1, until_ms=end_ms)
 
 

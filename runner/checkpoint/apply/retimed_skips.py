@@ -8,15 +8,20 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from fencepost.models.once import PERIOD_OMITTED
 from fencepost.runner.checkpoint.apply import outstanding, surplus_holders
+from fencepost.runner.checkpoint.apply.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies
+from fencepost.runner.checkpoint.apply.once.holders import holding_for
+from fencepost.runner.checkpoint.apply.once.local_days import due_ms
+from fencepost.runner.checkpoint.apply.prune import delete_runs
 from fencepost.runner.checkpoint.ops.schedule_ops import Withdrawal
-from fencepost.runner.checkpoint.records import Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import RETIMED, coverage_of
-from fencepost.runner.checkpoint.states.once import VERDICTS, Verdict
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RETIMED, coverage_of, was_left_out
+from fencepost.runner.checkpoint.states.once import VERDICTS, Verdict, ref_of, stamp_of
 from fencepost.runner.checkpoint.states.outstanding import KEPT, is_outstanding
 from fencepost.runner.checkpoint.tables import outstanding as outstanding_table
-from fencepost.runner.checkpoint.tables import surplus
+from fencepost.runner.checkpoint.tables import period_records, queries, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 
@@ -77,13 +82,52 @@ def _store_verdict(commit: Commit, schedule: Schedule, skip: SkipRange, verdict:
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
-def withdraw(commit: Commit, withdrawals: Iterable[Withdrawal]) -> None:
-    """Delete the skips of left-out periods that have an occurrence again. One that was resolved or run since stays."""
+def is_left_out(schedule: Schedule, record: Run | SkipRange) -> bool:
+    """Return whether a record is outstanding only because an edit left its period without an occurrence."""
+    if not is_outstanding(record):
+        return False
+    if isinstance(record, Run):
+        return record.state is RunState.SKIPPED and record.reason == PERIOD_OMITTED
+    awaits_new_upstream = (
+        record.reason == NOT_SUCCEEDED and record.count == 1 and was_left_out(schedule, record.first_ms)
+    )
+    return record.reason == RETIMED or awaits_new_upstream
+
+
+def read_withdrawn(commit: Commit, withdrawals: Iterable[Withdrawal]) -> list[Run | SkipRange]:
+    """Return the records to withdraw, before their schedules change. One that was resolved or run since the check stays."""
+    records = []
     for each in withdrawals:
         schedule = commit.cache.schedule(each.schedule_id)
-        skip = commit.cache.skip_at(each.schedule_id, each.at_ms)
-        if schedule is not None and skip is not None and skip.reason == RETIMED and is_outstanding(skip):
-            _drop_skips(commit, [*all_copies(commit, schedule, skip), skip])
+        record = queries.run_or_skip_at(commit.tables, each.schedule_id, each.at_ms)
+        if schedule is not None and record is not None and is_left_out(schedule, record):
+            records.append(record)
+    return records
+
+
+def withdraw(commit: Commit, records: Iterable[Run | SkipRange]) -> None:
+    """Delete the records of left-out periods that have an occurrence again, with those of their dependants."""
+    for record in records:
+        (schedule,) = commit.cache.load_schedules([record.schedule_id])
+        if isinstance(record, Run):
+            _drop_omitted_run(commit, schedule, record, due_ms(record))
+        else:
+            _drop_skips(commit, [*all_copies(commit, schedule, record), record])
+
+
+def _drop_omitted_run(commit: Commit, schedule: Schedule, run: Run, at_ms: int) -> None:
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
+        skip = commit.cache.skip_at(dependant.schedule_id, at_ms)
+        if skip is not None and skip.blocked_by == run.run_id and skip.resolution is None:
+            _drop_skips(commit, [*all_copies(commit, dependant, skip), skip])
+    if (stamp := stamp_of(run)) is not None:
+        records = holding_for(commit, run.namespace, stamp).records
+        period_records.delete(commit.cache.db, [each for each in records if each.ref == ref_of(run)])
+    outstanding_table.remove(commit.tables, run)
+    delete_runs(commit, schedule, [ExpiredRun(run.run_id, run.state.value, run.digest, at_ms, rows=1)])
+    commit.cache.flush_and_clear()  # it may hold the deleted run
+    commit.cache.update_schedule(schedule.schedule_id, kept_runs=schedule.kept_runs - 1, revision=commit.revision)
+    commit.changed_holders.setdefault((schedule.schedule_id, at_ms), False)
 
 
 def _drop_skips(commit: Commit, skips: Iterable[SkipRange]) -> None:

@@ -202,7 +202,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
     _store_removals(commit, found.removed, replanned)  # before the edits, which may give a dependant another upstream
     once_sources = once_edits.find_sources(commit, op, plan.edits)
-    retimed_skips.withdraw(commit, found.withdrawals)  # while its dependants still have its name
+    withdrawn = retimed_skips.read_withdrawn(commit, found.withdrawals)
     write_schedules.rename_tombstones(commit, found.displaced, found.temporary_names)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
     freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}
@@ -214,6 +214,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
         # After the pruning, which may have removed a dependant of a renamed schedule.
         write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
     write_schedules.put_required_defaults(commit, op.required_defaults or {})
+    retimed_skips.withdraw(commit, withdrawn)
     once_edits.follow_edits(commit, op, plan.edits, once_sources)
     store_omissions(commit, plan.edits, found.omitted)
     for edit in moved_edits:

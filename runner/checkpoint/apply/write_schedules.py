@@ -20,13 +20,14 @@ from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import Handover
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import occurrence, zone_history
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import AppliedBy, FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import After, AppliedBy, FullName, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of
 
@@ -183,7 +184,8 @@ def put_required_defaults(commit: Commit, defaults: Mapping[str, bool]) -> None:
 
 def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:
     """Record as skipped each occurrence of required work that one of these stored edits has left out by a retiming."""
-    for edit in edits:
+    # Dependants come last, because their upstreams may leave out the same times.
+    for edit in sorted(edits, key=lambda each: isinstance(each.spec.trigger, After)):
         if edit.stored is None:
             continue
         for at_ms in edit.required_times:
@@ -191,7 +193,18 @@ def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:
             assert schedule is not None, "it was stored a moment ago"
             will_be_planned = at_ms > schedule.watermark_ms
             if not will_be_planned and queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms) is None:
-                insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.RETIMED)
+                _insert_left_out(commit, schedule, at_ms)
+
+
+def _insert_left_out(commit: Commit, schedule: Schedule, at_ms: int) -> None:
+    """A new dependant waits for an upstream that has yet to do this time's work, so that no backfill bypasses that."""
+    upstream = coverage.upstream_of(commit.tables, schedule)
+    awaited = None if upstream is None else queries.run_or_skip_at(commit.tables, upstream.schedule_id, at_ms)
+    run = awaited if isinstance(awaited, Run) else None
+    if awaited is None or is_done(awaited) or (run is not None and run.state is RunState.SUCCEEDED):
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.RETIMED)
+    else:
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.NOT_SUCCEEDED, None if run is None else run.run_id)
 
 
 def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[object, ...]]) -> None:

@@ -215,7 +215,7 @@ class Feature(Enum):
     AWAITED_UPSTREAMS = 12
     """Retention does not pass a time for which a dependant's upstream is unfinished or has yet to be planned."""
     SETTLED_REPEATS = 12
-    """A skip that a retiming causes needs nobody if another occurrence accounts for its period."""
+    """A period that an edit repeats or leaves out is outstanding, unless another occurrence accounts for it."""
     EXPIRING_REVIEWS = 12
     """An apply is refused if an occurrence has fallen due since its review, and it would now repeat that work."""
     OWNED_DEFINITIONS = 12

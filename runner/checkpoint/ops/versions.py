@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Origin, Pruning, Review, Trigger
-from fencepost.runner.schedule_spec import Moves, ScheduleSpec, ServedPeriod
+from fencepost.runner.schedule_spec import Moves, Omission, ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
@@ -21,6 +21,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Backfill, "once_decides"): Feature.ONCE_DECIDES_RETIMED,
     (ServedPeriod, "dates"): Feature.SETTLED_REPEATS,
     (ServedPeriod, "holders"): Feature.SETTLED_REPEATS,
+    (Omission, "has_no_skip"): Feature.SETTLED_REPEATS,
     (Review, "withdrawals"): Feature.SETTLED_REPEATS,
     (Review, "until_ms"): Feature.EXPIRING_REVIEWS,
     (Origin, "ownership"): Feature.OWNED_DEFINITIONS,

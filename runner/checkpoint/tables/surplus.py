@@ -15,8 +15,7 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, RETIMED, classify_run
-from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import predecessors, queries
@@ -27,11 +26,10 @@ MAX_RECORDS: Final = 200
 """How many runs, and how many skips, a search reads. A period that is compared has half as many occurrences."""
 MAX_FORMER_IDS: Final = 8
 """How many removed schedules a period names. A full list may lack the one that ran."""
-_MAX_LEFT_OUT: Final = 8
 
-_SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ?"  # noqa: S608 - constants only
-_SKIPS_FROM: Final = f"{_SKIPS} AND first_ms >= ? ORDER BY first_ms LIMIT ?"
-_NEWEST_SKIPS: Final = f"{_SKIPS} ORDER BY first_ms DESC LIMIT ?"
+_SKIPS_FROM: Final = (
+    f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND first_ms >= ? ORDER BY first_ms LIMIT ?"  # noqa: S608 - constants only
+)
 _RUN_TIMES: Final = """
     SELECT scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms < ?
     ORDER BY scheduled_for_ms DESC LIMIT ?"""
@@ -87,12 +85,6 @@ def skips_held_by(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> lis
     from_ms = min([at_ms, *(each.start_ms for each in periods if each.start_ms <= at_ms < each.end_ms)])
     skips = (SkipRange(*row) for row in db.execute(_SKIPS_FROM, (schedule.schedule_id, from_ms, MAX_RECORDS)))
     return [each for each in skips if each.reason == EARLIER_DEFINITION and each.resolution is None]
-
-
-def left_out_skips(db: sqlite3.Connection, schedule_id: str) -> list[SkipRange]:
-    """Return the outstanding skips of periods that a retiming left out, among a schedule's newest skips."""
-    skips = (SkipRange(*row) for row in db.execute(_NEWEST_SKIPS, (schedule_id, _MAX_LEFT_OUT)))
-    return [each for each in skips if each.reason == RETIMED and is_outstanding(each)]
 
 
 def counterparts(

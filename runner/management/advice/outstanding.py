@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.conditions import plain_reason
-from fencepost.models.once import UPSTREAM_SETTLED
+from fencepost.models.once import PERIOD_OMITTED, UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import Outcome
@@ -229,7 +229,19 @@ def _advise(
         return advice_on_hold
     if record.is_delivery:
         return _advise_redelivery(db, record, version)
-    return _advise_rerun(db, record, is_running, version)
+    advice = _advise_rerun(db, record, is_running, version)
+    return advice._replace(note=_sentences(_describe_later_periods(schedule, record), advice.note))
+
+
+def _describe_later_periods(schedule: Schedule, run: Run) -> str:
+    """Consecutive periods that an edit left out have one item, so whoever closes it must learn of the others."""
+    start_ms = schedule.spec.start_ms
+    if run.reason != PERIOD_OMITTED or start_ms is None or start_ms <= (run.scheduled_for_ms or 0):
+        return ""
+    return (
+        f"It also stands for any later periods before its start, {format_timestamp(start_ms)}."
+        " A rerun does only its own period's work."
+    )
 
 
 def _advise_on_hold(

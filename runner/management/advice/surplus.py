@@ -14,7 +14,7 @@ from fencepost.runner.calendar.retiming import Dated, is_counted_by_date, latest
 from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.checkpoint.apply.once.holders import holding_of
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, coverage_of
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -147,7 +147,10 @@ def dated_occurrence(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
     offset_s = (
         run_offset_s(db, schedule, record) if isinstance(record, Run) else occurrence_offset_s(db, schedule, at_ms)
     )
-    return None if offset_s is None else Dated(at_ms, offset_s, record is not None and counts_as_run(record))
+    # A repeat that needs nobody stands for the run of its local period, which the next edit must not repeat either.
+    is_repeat = isinstance(record, SkipRange) and record.reason == EARLIER_DEFINITION
+    has_run = record is not None and (counts_as_run(record) or (is_repeat and record.outstanding_revision is None))
+    return None if offset_s is None else Dated(at_ms, offset_s, has_run)
 
 
 def counts_as_run(record: Run | SkipRange) -> bool:

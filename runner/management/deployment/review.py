@@ -301,10 +301,15 @@ def _check_due_twice(context: Context) -> ReviewSteps[list[Finding]]:
 
 
 def _check_once_edits(report: Report) -> ReviewSteps[None]:
-    """Run the checks of `once` that depend on what the others have found about the same schedule."""
+    """Run the checks of `once` and of omitted periods, which depend on what the others have found about the same schedule."""
     context = report.context
-    specs = [spec for spec in context.op.schedules if once_edits.may_concern_once(context, spec)]
-    edits = yield from _read_in_slices(context, specs, once_edits.read_edits)
+    with_gaps = once_omissions.with_unrecorded_gaps(report.findings, context.commit)
+    specs = [
+        spec
+        for spec in context.op.schedules
+        if spec.qualified_name in with_gaps or once_edits.may_concern_once(context, spec)
+    ]
+    edits = yield from _read_in_slices(context, specs, partial(once_edits.read_edits, with_gaps=with_gaps))
     reported: dict[str, list[Finding]] = {edit.spec.qualified_name: [] for edit in edits}
     findings, report.findings = report.findings, []
     for finding in findings:
@@ -321,8 +326,8 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
             own += once_repeats.check_freed_period(edit, tuple(own))
             own += once_repeats.note_done_period(edit, tuple(own))
             own += once_repeats.check_inherited_period(edit, tuple(own))
-            review = once_omissions.check_omissions(edit, own)
-            own += review.findings
+            review = once_omissions.check_omissions(edit, own, context.commit)
+            own = list(review.findings)
             report.omitted += review.omitted
         report.add(own)
         yield None

@@ -101,11 +101,11 @@ def test_a_pruned_chain_that_returns_with_an_earlier_time_leaves_its_day_outstan
     assert counts_of(plan)["omitted periods: outstanding"] == 1
 
 
-def test_a_start_that_drops_a_month_warns_after_a_test():
+def test_a_start_that_drops_a_month_makes_it_outstanding_after_a_test():
     shape = {key: key == "is_required" for key in SHAPE_ODDS}
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "month", shape)
     plan = careless_plan([define, (1, "trigger", "payment", True), (2, "edit", {"start_in_hours": 240, "per": "day"})])
-    assert counts_of(plan)["omitted periods: named in a warning"] == 1
+    assert counts_of(plan)["omitted periods: outstanding"] == 1
 
 
 def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out():

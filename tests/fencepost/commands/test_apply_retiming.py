@@ -119,9 +119,9 @@ def test_a_day_that_is_not_proved_unserved_needs_force(site, monkeypatch):
     assert site.drain() == [6, 29]
 
 
-def test_a_new_interval_that_leaves_a_day_out_offers_a_manual_run(site):
+def test_a_new_interval_that_leaves_a_day_out_offers_a_manual_run_unless_it_is_required(site):
     site.advance(29.5)
-    warning = site.deploy(file=[hourly("tick", "pay", every="24h")])
+    warning = site.deploy(file=[hourly("tick", "pay", every="24h", required=False)])
     assert "Pending" in site.follow(warning, "trigger")
 
 

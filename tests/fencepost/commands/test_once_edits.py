@@ -227,7 +227,7 @@ def test_a_month_that_a_daily_period_does_not_protect_is_named_in_one_warning(ba
     warning = bank.deploy(file=[edited])
     assert warning.count("no longer runs at 2026-01-25T06:00:00Z") == 1
     bank.advance(hour_of("2026-01-26T00:00Z"))
-    assert "period_omitted" not in dict(outstanding(bank)).values()
+    assert [reason for _, reason in outstanding(bank)] == ["period_omitted" if "start" in times else "retimed"]
 
 
 @pytest.mark.parametrize(("option", "is_named"), [("", False), ("--param dry_run=true", True)])

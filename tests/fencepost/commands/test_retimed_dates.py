@@ -40,6 +40,12 @@ def refusal(bank, old, time, new):
     return bank.refused(file=[new])
 
 
+def run_omitted_day(bank, time):
+    """Run until a time by which a left-out day is outstanding, and then follow its alert."""
+    bank.run_until(time)
+    bank.paste(bank.alert())
+
+
 def days(first, last):
     return [f"01-{day:02}" for day in range(first, last + 1)]
 
@@ -72,15 +78,17 @@ def test_the_same_instant_with_an_earlier_date_is_a_repeat(bank, time):
 
 @pytest.mark.parametrize("time", ["01-03T12:00", "01-02T23:30"])
 def test_the_same_instant_with_a_later_date_is_a_gap(bank, time):
-    bank.paste(edit(bank, payment("0 23 * * *"), time, payment("0 0 * * *", BERLIN)))
+    edit(bank, payment("0 23 * * *"), time, payment("0 0 * * *", BERLIN))
+    run_omitted_day(bank, "01-03T23:30")
     assert (bank.run_until("01-04T23:30"), bank.outstanding()) == (days(1, 5), [])
 
 
-def test_no_command_is_printed_if_none_would_have_the_missing_date(bank):
+def test_a_date_that_has_passed_in_the_new_zone_becomes_outstanding(bank):
     warning = edit(bank, payment("0 20 * * *"), "01-03T16:00", payment("0 5 * * *", TOKYO))
-    assert "a local period is left out" in warning
+    assert "no run is left for 2026-01-03" in warning
     bank.paste(warning)
-    assert bank.run_until("01-04T21:00") == [*days(1, 2), *days(4, 5)]
+    run_omitted_day(bank, "01-03T21:00")
+    assert sorted(bank.run_until("01-04T21:00")) == days(1, 5)
 
 
 @pytest.mark.parametrize("adviser", ["apply", "alert"])
@@ -112,7 +120,7 @@ def test_a_change_of_zone_that_keeps_every_date_gets_no_warning(bank):
 def test_a_future_start_that_drops_days_is_a_warning(bank, cron, settings):
     delayed = payment(cron, start="2026-01-05T00:00:00Z", **settings)
     warning = edit(bank, payment("0 9 * * *", **settings), "01-02T12:00", delayed)
-    assert "leaves out at least one period: it no longer runs at 2026-01-03T09:00:00Z" in warning
+    assert ": it no longer runs at 2026-01-03T09:00:00Z" in warning
     bank.deploy(file=[delayed], options="--strict")  # only the apply that causes it warns
     assert bank.run_until("01-05T12:00") == ["01-01", "01-02", "01-05"]
 
@@ -122,7 +130,7 @@ def test_a_start_warns_of_a_payment_that_runs_after_the_schedule(bank):
     load = payment("0 9 * * *", idempotent=True, required=False)
     bank.deploy(file=[load, payout])
     delayed = load | {"start": "2026-01-05T00:00:00Z"}
-    assert "leaves out" in bank.refused(file=[delayed, payout], options="--strict")
+    assert "no run is left" in bank.refused(file=[delayed, payout], options="--strict")
 
 
 @pytest.mark.parametrize(
@@ -147,6 +155,7 @@ def test_a_start_that_drops_no_payment_gets_no_warning(bank, old, new):
 @pytest.mark.parametrize("origin", ["01-01T09:00", "01-04T09:00"])
 def test_an_earlier_origin_loses_no_day(bank, origin):
     bank.paste(edit(bank, daily_from("01-01T17:00"), "01-03T12:00", daily_from(origin)))
+    run_omitted_day(bank, "01-03T18:00")
     assert bank.run_until("01-05T12:00") == days(1, 5)
 
 
@@ -157,7 +166,8 @@ def test_a_later_origin_repeats_no_day(bank):
 
 
 def test_a_later_origin_does_not_repeat_the_manual_run_that_made_up_for_an_earlier_one(bank):
-    bank.paste(edit(bank, daily_from("01-01T13:00"), "01-03T12:00", daily_from("01-01T02:00")))
+    edit(bank, daily_from("01-01T13:00"), "01-03T12:00", daily_from("01-01T02:00"))
+    bank.paste("`fencepost trigger demo/tick`")
     warning = bank.deploy(file=[daily_from("01-01T17:00")])
     bank.deploy(file=[daily_from("01-01T17:00") | advised_keys(warning)], options="--strict")
     assert bank.run_until("01-04T18:00") == days(1, 4)

@@ -661,4 +661,4 @@ def test_a_time_that_an_origin_never_had_does_not_hide_a_lost_date(site):
         site.advance(hour)
         site.deploy(file=[edit], options="--strict")
     site.advance(36.5)
-    assert "left out" in site.deploy(file=[daily(14, "Etc/GMT-12")], options="--strict", status=1)
+    assert "no run is left" in site.deploy(file=[daily(14, "Etc/GMT-12")], options="--strict", status=1)

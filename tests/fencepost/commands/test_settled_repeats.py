@@ -230,3 +230,41 @@ def test_a_period_that_was_backfilled_is_not_paid_again_when_the_day_moves_back(
     assert not predicts_page(site, monthly(20))
     site.advance(19 * DAY + 9, work=True)
     assert (site.drain(), outstanding(site)) == ([4 * DAY + 9], [])
+
+
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+@pytest.mark.parametrize("upstream", ["failed", "running", "missed"])
+def test_a_payment_that_begins_to_follow_an_earlier_load_waits_for_its_success(site, upstream, is_rolled_back):
+    site.send(plain(6, "load"), payment(18))
+    site.advance(8 if upstream == "missed" else 6)
+    attempt = site.start()
+    if upstream == "failed":
+        site.finish(attempt, succeeded=False)
+    site.advance(8)
+    site.send(payout())
+    assert ("tick", 6, "not_succeeded") in outstanding(site)
+    site.cli(f"backfill {occurrence(6)} --include-skipped")
+    assert site.drain() == []
+    if is_rolled_back:
+        site.send(payment(18))
+    if upstream == "running":
+        site.finish(attempt)
+    else:
+        site.cli(f"rerun {attempt[0]}" if attempt else f"backfill {occurrence(6, 'load')} --include-skipped")
+    assert (paid_until(site, 19), outstanding(site)) == ([18] if is_rolled_back else [6], [])
+
+
+def test_a_second_move_of_a_weekly_interval_does_not_repeat_the_week_of_a_settled_skip(site):
+    """Day 4 is a Monday. The last origin is more than half a week after the payment."""
+
+    def weekly(day):
+        return hourly("tick", every="7d", origin=at(day * DAY))
+
+    site.send(weekly(4))
+    site.advance(4 * DAY, work=True)
+    assert not predicts_page(site, weekly(5))
+    site.advance(5 * DAY, 6 * DAY, work=True)
+    assert "will run again in the same period" in site.refused(file=[weekly(10)], options="")
+    assert not predicts_page(site, weekly(8))
+    site.advance(8 * DAY, 15 * DAY, work=True)
+    assert (site.drain(), outstanding(site)) == ([4 * DAY, 15 * DAY], [])

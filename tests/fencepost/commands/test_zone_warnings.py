@@ -14,6 +14,8 @@ from tests.fencepost.commands.test_retimed_dates import BERLIN, NEW_YORK, Bank, 
     ids=["made up by a manual run", "no command"],
 )
 def test_a_run_is_not_said_to_be_replaced_by_one_at_the_same_time(tmp_path, old, time, new, instant):
-    warning = edit(Bank(tmp_path), old, time, new)
+    bank = Bank(tmp_path)
+    bank.live.version = bank.owner.node.cluster_version = 11  # later, the day becomes outstanding instead
+    warning = edit(bank, old, time, new)
     assert (f"the run at {instant} keeps its time" in warning, warning.count(instant)) == (True, 1)
     assert ("fencepost trigger" in warning) == ("Do so now" in warning)

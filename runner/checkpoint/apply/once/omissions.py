@@ -69,7 +69,8 @@ def needs_record(commit: Commit, schedule: Schedule, omission: Omission) -> bool
     neighbours = _records_near(commit, schedule, period)
     once = schedule.spec.once
     if not once:  # then no permit would refuse a second backfill, so a doubt is enough
-        return not any(found.is_guess or period.includes(found.day) for _, found in neighbours)
+        has_doubt = not omission.has_no_skip and any(found.is_guess for _, found in neighbours)
+        return not has_doubt and not any(period.includes(found.day) for _, found in neighbours)
     if any(each.is_scheduled for each in holders.holding_of(commit, schedule.spec.namespace, once, day).holders):
         return False
     left_out = (found for record, found in neighbours if _is_left_out(schedule, record))
@@ -99,7 +100,6 @@ def record(commit: Commit, schedule: Schedule, omission: Omission) -> None:
     if schedule.spec.once:
         skips.record_omitted_period(commit, schedule, omission.at_ms, omission.utc_offset_s)
         return
-    # A dependant has `once`, or a later edit has removed it.
     run = planned_run(commit, schedule, omission.at_ms, NewRunPlacement(skipped=PERIOD_OMITTED, holds_slot=False))
     run = replace(run, utc_offset_s=omission.utc_offset_s)
     insert_run(commit, run, Cause(commit.voter, "materialise"))

@@ -1,6 +1,6 @@
 """Reads what the checks of `once` need to know about an edit, so that they can search calendars in later steps."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date, timedelta
 from typing import Final, NamedTuple
@@ -12,6 +12,7 @@ from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.apply.once.replaced import replaced_after_edit
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, Replaced, Verdict, replaced_periods
@@ -55,6 +56,7 @@ class OnceEdit:
         records: by `id`, those of the current periods.
         has_dependants: other schedules run after one of `formers`.
         replaced: the periods that a former `once` still guards.
+        has_required_gap: another check has found required work that is left out, and that nothing would record.
     """
 
     spec: ScheduleSpec
@@ -67,6 +69,7 @@ class OnceEdit:
     restored_ms: int | None
     has_dependants: bool
     replaced: Sequence[Replaced]
+    has_required_gap: bool
 
     def holding(self, once: Once, day: date) -> Holding:
         first, last = (each.isoformat() for each in period_dates(once.per, day))
@@ -124,13 +127,22 @@ def _last_row_of(context: Context, spec: ScheduleSpec, once: Once) -> Schedule |
     return row if row is not None and row.deleted_ms is not None else None
 
 
-def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
-    """Yield a definition's edit, unless it follows no other definition, launches nothing or has no link with `once`."""
+def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str] = ()) -> Iterator[OnceEdit]:
+    """Yield a definition's edit, unless it follows no other definition, launches nothing or has no link with `once`.
+
+    Args:
+        with_gaps: the schedules that may leave out a period without a record. If they are required, they need no link.
+    """
     row = context.plan.rows.get(spec.full_name)
     dependants = _known_dependants(context, spec)
     rows = _former_rows(context, spec) or _pruned_starts(context, [each for _, each in dependants])
     pers = [member.once.per for member in once_chains.members_from(context, spec)] + [per for per, _ in dependants]
-    if spec.shadow or not rows or not (pers or any(onces_of(each) or each.omitted for each in rows)):
+    has_required_gap = spec.qualified_name in with_gaps and _is_required(context, spec)
+    if (
+        spec.shadow
+        or not rows
+        or not (has_required_gap or pers or any(onces_of(each) or each.omitted for each in rows))
+    ):
         return
     live = context.plan.live_row(spec)
     if live is not None and spec.max_runs is not None and live.planned_runs >= spec.max_runs:
@@ -150,7 +162,24 @@ def read_edits(context: Context, spec: ScheduleSpec) -> Iterator[OnceEdit]:
     records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
     has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
     restored_ms = commit.head.restored_ms
-    yield OnceEdit(spec, row, calendar, formers, pers, records, commit.now_ms, restored_ms, has_dependants, replaced)
+    yield OnceEdit(
+        spec,
+        row,
+        calendar,
+        formers,
+        pers,
+        records,
+        commit.now_ms,
+        restored_ms,
+        has_dependants,
+        replaced,
+        has_required_gap,
+    )
+
+
+def _is_required(context: Context, spec: ScheduleSpec) -> bool:
+    row = context.plan.live_row(spec)
+    return row is not None and (spec.is_required or has_required_dependant(context.commit, row))
 
 
 def _read_former(context: Context, row: Schedule) -> Former:

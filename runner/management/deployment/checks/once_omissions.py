@@ -1,14 +1,15 @@
-"""Finds the periods that an edit leaves without an occurrence, so that preventing repeats hides no loss."""
+"""Finds the periods that an edit leaves without an occurrence, so that none of required work is lost without a record."""
 
+import dataclasses
 from collections.abc import Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple, get_args
 
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
 from fencepost.models.once import Per
-from fencepost.runner.calendar import next_run
+from fencepost.runner.calendar import Timing, next_run, occurrences
 from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.omitted_periods import (
     OmittedPeriod,
@@ -19,12 +20,17 @@ from fencepost.runner.calendar.omitted_periods import (
 )
 from fencepost.runner.calendar.periods import Unit, unit_of
 from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
+from fencepost.runner.checkpoint.records import Head
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import local_date
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
 from fencepost.runner.management.deployment.findings import Code, Finding
-from fencepost.runner.schedule_spec import After, Omission
+from fencepost.runner.planning.moves import place
+from fencepost.runner.planning.replanning import replan
+from fencepost.runner.schedule_spec import After, Moves, Omission
 
 _CANDIDATES: Final = 3
 """The first may have had its occurrence, and the former time of the second may pass before the commit."""
@@ -38,24 +44,62 @@ class OmissionReview(NamedTuple):
     omitted: Sequence[Omitted] = ()
 
 
-def check_omissions(edit: OnceEdit, reported: Sequence[Finding]) -> OmissionReview:
-    """Return the warning, and the periods from which the state machine selects those to store.
+def with_unrecorded_gaps(findings: Sequence[Finding], commit: Commit) -> set[str]:
+    """Return the schedules that a commit would now leave with work that has neither a run nor a skip."""
+    if not commit.has(Feature.SETTLED_REPEATS):
+        return set()
+    current = (each for each in findings if each.recorded is None or each.recorded.holds_at(commit.now_ms))
+    return {each.schedule for each in current if _is_unrecorded_gap(each)}
+
+
+def _is_unrecorded_gap(finding: Finding) -> bool:
+    if finding.code in _GAPS and finding.recorded is not None:
+        return not finding.recorded.required_times
+    return finding.code is Code.UNSHIFTED_AND_EXCLUDED
+
+
+def check_omissions(edit: OnceEdit, reported: Sequence[Finding], commit: Commit) -> OmissionReview:
+    """Return the schedule's findings, and the periods from which the state machine selects those to store.
 
     Args:
         reported: what the other checks have found about this schedule.
     """
     if isinstance(edit.spec.trigger, After):
-        return OmissionReview()  # the edits of its chain's first schedule are checked instead
+        return OmissionReview(reported)  # the edits of its chain's first schedule are checked instead
+    if commit.has(Feature.SETTLED_REPEATS):
+        edit = _without_unshifted(edit, commit.head)
     kept = list(_still_omitted(edit))
     periods = list(kept)
-    findings: list[Finding] = []
+    findings = list(reported)
     for former in edit.formers:
         if found := _newly_omitted(edit, former):
-            periods += [each for each in found if _is_declared(edit, former, each)]
-            findings += _warn(edit, former, found, reported)
+            periods += [each for each in found if _is_recorded(edit, former, each)]
+            if edit.has_required_gap and any(each.from_ms <= edit.now_ms for each in found):
+                # Their advice to do the work by hand would repeat it when the item is run.
+                findings = [each for each in findings if not _is_unrecorded_gap(each)]
+            findings += _warn(edit, former, found, tuple(findings))
             break
     periods.sort(key=lambda each: each.omission.at_ms)
     return OmissionReview(findings, [replace(_to_store(edit, each), is_kept=each in kept) for each in periods])
+
+
+def _without_unshifted(edit: OnceEdit, head: Head) -> OnceEdit:
+    """Count the occurrences as past that never run, because `shift` came too late to move them off an excluded date."""
+    formers = [
+        each._replace(passed_ms=_last_unshifted_ms(each.timing, each.row.move_state, each.passed_ms))
+        for each in edit.formers
+    ]
+    calendar = edit.calendar
+    if edit.spec.shift:
+        moves = replan(edit.row, edit.spec, head, edit.now_ms).moves
+        calendar = calendar._replace(after_ms=_last_unshifted_ms(calendar.timing, moves, calendar.after_ms))
+    return dataclasses.replace(edit, formers=formers, calendar=calendar)
+
+
+def _last_unshifted_ms(timing: Timing, moves: Moves, after_ms: int) -> int:
+    unmoved = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
+    skipped = takewhile(lambda each: place(timing, moves, each).skipped is not None, unmoved)
+    return max((each.at_ms for each in skipped), default=after_ms)
 
 
 def _still_omitted(edit: OnceEdit) -> Iterator[OmittedPeriod]:
@@ -63,7 +107,8 @@ def _still_omitted(edit: OnceEdit) -> Iterator[OmittedPeriod]:
     new = edit.calendar.timing
     coming = [(former, each) for former in edit.formers for each in former.row.omissions if each.at_ms > edit.now_ms]
     for former, stored in coming:
-        omission = replace(stored, per=edit.spec.once.per) if edit.spec.once else stored
+        is_declared = edit.spec.once and is_whole_period(edit.spec.once.per, new)
+        omission = replace(stored, per=edit.spec.once.per) if edit.spec.once and is_declared else stored
         found = check_omission(omission, new, edit.calendar.after_ms) if is_whole_period(omission.per, new) else None
         if found is None:
             continue
@@ -73,17 +118,17 @@ def _still_omitted(edit: OnceEdit) -> Iterator[OmittedPeriod]:
             yield found
 
 
-def _is_declared(edit: OnceEdit, former: Former, period: OmittedPeriod) -> bool:
-    """Return whether a period is one of `once`, and a run of either calendar stands for no more than that."""
+def _is_recorded(edit: OnceEdit, former: Former, period: OmittedPeriod) -> bool:
+    """Return whether a period is required, or is one of `once` and a run of either calendar stands for no more."""
     per = period.omission.per
-    return per in edit.pers and is_whole_period(per, former.timing, edit.calendar.timing)
+    return edit.has_required_gap or (per in edit.pers and is_whole_period(per, former.timing, edit.calendar.timing))
 
 
 def _compared_per(edit: OnceEdit, former: Former) -> Per | None:
     """Return the declared period, or the trigger's if that is longer. Only an `id` may link the two definitions."""
     old, new = former.timing, edit.calendar.timing
     if not edit.pers:
-        return None
+        return next((per for per in get_args(Per) if edit.has_required_gap and is_whole_period(per, new)), None)
     declared = (per for per in edit.pers if is_whole_period(per, old, new))
     longer = (per for per in get_args(Per) if Unit[per.upper()] >= Unit[edit.pers[0].upper()])
     inferred = (per for per in longer if unit_of(new.trigger) is not None and is_whole_period(per, new))
@@ -104,6 +149,8 @@ def _has_had_occurrence(edit: OnceEdit, period: OmittedPeriod) -> bool:
     if any(each.last_day is not None and period.dates.includes(each.last_day) for each in edit.formers):
         return True
     once = edit.spec.once
+    if not once and edit.is_done(period.dates.first):
+        return True  # a manual run has replaced its occurrence, and no `once` is left to settle an item
     return bool(once and any(each.is_scheduled for each in edit.holding(once, period.dates.first).holders))
 
 
@@ -114,7 +161,8 @@ def _is_lost(edit: OnceEdit, period: OmittedPeriod) -> bool:
 def _to_store(edit: OnceEdit, period: OmittedPeriod) -> Omitted:
     name = edit.spec.qualified_name
     if not _is_lost(edit, period):
-        return Omitted(name, period.omission, period.from_ms)
+        omission = replace(period.omission, has_no_skip=True) if edit.has_required_gap else period.omission
+        return Omitted(name, omission, period.from_ms)
     utc_offset_s = offset_s(edit.calendar.timing.zone, period.placed_ms // 1000)
     return Omitted(name, Omission(period.placed_ms, utc_offset_s, period.omission.per), is_lost=True)
 
@@ -137,7 +185,7 @@ def _warn(
         from_ms = period.omission.at_ms
         if caution.old_time in named and caution.dates == _format_dates(*map(str, period.dates)):
             continue
-        if not _is_declared(edit, former, period):
+        if not _is_recorded(edit, former, period):
             if caution.old_time in gaps or caution.new_time is None:
                 continue
             caution = _as_likely_gap(edit, period, caution)

@@ -80,7 +80,7 @@ class Retiming:
     Attributes:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
-        is_required: it has a calendar of its own, and is required or leads to required work.
+        is_required: it records its own gaps, and is required or leads to required work.
         is_critical: it or a dependant is required, or is not idempotent.
         is_only_delayed: its times stay, but it has a later `start`.
         dated_last: `last` with its UTC offset; None if its zone is unknown.
@@ -162,14 +162,15 @@ def read_retiming(
     times.difference_update(withdrawn_ms)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
-    # A dependant inherits the skips of its upstream.
-    is_required = not isinstance(spec.trigger, After) and (spec.is_required or has_required_dependant(commit, row))
+    upstream_change = _upstream_change(spec, plan)
+    is_required = _records_own_gaps(commit, spec, row, plan) and (
+        spec.is_required or has_required_dependant(commit, row)
+    )
     guarded = read_guarded_work(commit, spec, row, plan, declared)
     chain = chain_after_apply(commit, spec, row, plan, declared)
     is_critical = is_required or any(each.is_required or is_not_idempotent(each, commit.version) for each, _ in chain)
     manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
-    upstream_change = _upstream_change(spec, plan)
     return Retiming(
         spec,
         row,
@@ -189,6 +190,18 @@ def read_retiming(
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
         keeps_root=upstream_change == "renamed" or (root is row and spec.full_name not in plan.replaced),
     )
+
+
+def _records_own_gaps(commit: Commit, spec: ScheduleSpec, row: Schedule, plan: Deployment) -> bool:
+    """Return False for a dependant that inherits the record of a gap from its upstream. Two items would run it twice."""
+    if not isinstance(spec.trigger, After):
+        return True
+    if not commit.has(Feature.SETTLED_REPEATS) or _upstream_change(spec, plan) is not None:
+        return False
+    # The `id` of `once` links a new upstream to the pruned one, whatever their work.
+    former = coverage.upstream_of(commit.tables, row) if spec.once else None
+    is_new_upstream = queries.schedule_named(commit.tables, spec.namespace, spec.trigger.schedule) is None
+    return not (is_new_upstream and former is not None and former.spec.full_name in plan.pruned_names)
 
 
 def _read_earlier_run(commit: Commit, row: Schedule, last_ms: int | None) -> Dated | None:
@@ -484,7 +497,7 @@ def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None
     may_hide_run = created_ms < retimed_ms and (recorded_ms or 0) < min(lost_until_ms, retimed_ms)
     if row.spec.shadow or may_hide_run or any(at_ms <= lost_until_ms for at_ms in found.missed_ms):
         found = found._replace(is_certain=False)
-    if isinstance(retiming.spec.trigger, After) and not _follows_backfill(retiming, found):
+    if isinstance(retiming.spec.trigger, After) and not (retiming.is_required or _follows_backfill(retiming, found)):
         return found._replace(missed_ms=(), is_certain=False)  # it has no occurrences of its own to backfill
     return found
 

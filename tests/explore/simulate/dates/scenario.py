@@ -15,7 +15,7 @@ from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.support.item_commands import unmarked_command_of
 
-_COMMAND = re.compile(r"`fencepost ((?:backfill|trigger) [^`]+)`")
+_COMMAND = re.compile(r"`fencepost ((?:backfill|rerun|trigger) [^`]+)`")
 _START = re.compile(r'start = "([^"]+)"')
 
 
@@ -43,7 +43,7 @@ class DateScenario(Deployment):
     async def _set_up(self):
         self._working = asyncio.create_task(DatedWorker(self.cluster, self.oracle, self.note).run())
         self._start = self._root = None
-        self._zones = []
+        self._zones, self._omitted = [], {}
 
     async def _finish(self):
         if self._root is not None:  # a shrunk plan may lack its first step
@@ -66,6 +66,8 @@ class DateScenario(Deployment):
 
     def _local_times_of(self, row):
         """Return the times of a skipped range in the zone that a surplus occurrence had."""
+        if row["reason"] == "period_omitted":  # the warning named its date, which may be in an earlier zone
+            return [self._omitted[row["scheduled_for"]]]
         times = map(datetime.fromisoformat, {row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]})
         return [at.astimezone(next(zone for since, zone in reversed(self._zones) if since < at)) for at in times]
 
@@ -103,7 +105,7 @@ class DateScenario(Deployment):
 
     def _require_no_gap(self, reply):
         for caution in reply.get("cautions", ()):
-            if caution["kind"] == "skipped_period":
+            if caution["kind"] in {"skipped_period", "omitted_period"}:
                 self.report(f"the advised start leaves a period out: {caution}")
 
     async def do_define(self, unit, times, shape):
@@ -139,6 +141,9 @@ class DateScenario(Deployment):
         is_ignored = not self._shape["follows_advice"]
         old_time, new_time = (datetime.fromisoformat(caution[key]) for key in ("old_time", "new_time"))
         (_, old_zone), (_, new_zone) = self._zones[-2:]
+        if caution["kind"] == "omitted_period":
+            first = self._omitted[caution["old_time"]] = old_time.astimezone(old_zone)
+            self.oracle.may_lose_after(first, new_time.astimezone(new_zone))
         is_delay = caution["kind"] == "skipped_period" and "start" in caution
         if caution["kind"] == "skipped_date" or is_delay or (caution["kind"] == "skipped_period" and is_ignored):
             self.oracle.may_lose(old_time.astimezone(old_zone), new_time.astimezone(new_zone))
@@ -190,7 +195,9 @@ class DateScenario(Deployment):
             body |= {"force": "--force" in words, "include_skipped": "--include-skipped" in words}
         self.oracle.counts[f"pasted {verb}s"] += 1
         warnings = []
-        if verb == "resolve":
+        if verb == "rerun":
+            await self._require("rerun", {"run_id": name, **{key: body[key] for key in body.keys() & {"mark"}}})
+        elif verb == "resolve":
             body["outcome"] = "not_needed"
             status, reply = await self.cluster.post("/v1/resolve/range", body, because="paid")
             assert status == 200, reply

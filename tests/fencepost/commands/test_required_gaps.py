@@ -1,0 +1,137 @@
+"""An edit that leaves a required period without a run makes it outstanding. 25 April 2027 is a Sunday."""
+
+import json
+import re
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.fencepost.commands.test_retimed_chains import ON_BUSINESS_DAYS, Office, entry, payslips
+
+EITHER = pytest.mark.parametrize("once", [{}, {"once": {"id": "payroll", "per": "month"}}], ids=["plain", "once"])
+OMITTED = [("payroll", "period_omitted")]
+
+
+@pytest.fixture
+def office(tmp_path, monkeypatch):
+    monkeypatch.setattr("fencepost.worker.task._tasks", {})
+    monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+    office = Office(tmp_path)
+    office.live_until(4, 1)
+    return office
+
+
+def payroll(day, **keys):
+    return {"namespace": "hr", "name": "payroll", "call": {"task": "pay"}, "cron": f"0 9 {day} * *", **keys}
+
+
+def live_until_friday_noon(office):
+    office.client.advance(datetime(2027, 4, 23, 12, tzinfo=UTC) - office.client.now)
+
+
+def run_first_item(office):
+    (command, *_) = re.findall(r"fencepost ((?:rerun|backfill) .* --as-of \w+)", office.cli("runs --outstanding"))
+    office.cli(command)
+
+
+@EITHER
+@pytest.mark.parametrize("further", [[], [{"expect": "40d"}], [None, {}]], ids=["one edit", "other edit", "in turn"])
+def test_a_shift_that_comes_after_its_shifted_time_makes_the_month_outstanding(office, once, further):
+    plain, shifted = payroll(25, **once), payroll(25, **once, **ON_BUSINESS_DAYS)
+    office.deploy(plain, payslips("payroll"))
+    live_until_friday_noon(office)
+    printed = office.deploy(shifted, payslips("payroll"))
+    assert "no run is left for 2027-04-01 to 2027-04-30" in printed
+    assert "by hand" not in printed
+    for keys in further:
+        office.deploy(plain if keys is None else shifted | keys, payslips("payroll"))
+    office.live_until(4, 26)
+    assert office.outstanding() == [*OMITTED, ("payslips", "not_succeeded")]
+    run_first_item(office)
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+@EITHER
+def test_rolling_that_shift_back_pays_on_the_old_day(office, once):
+    office.deploy(payroll(25, **once))
+    live_until_friday_noon(office)
+    office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
+    office.deploy(payroll(25, **once))
+    office.live_until(4, 30)
+    assert (office.done["pay"], office.outstanding()) == ([4], [])
+
+
+@EITHER
+@pytest.mark.parametrize("before", [None, {"exclude": ["sat,sun"]}, {"required": False}], ids=str)
+def test_a_month_that_was_not_owed_stays_excused_through_further_edits(office, once, before):
+    if before is not None:
+        office.deploy(payroll(25, **once, **before))
+    live_until_friday_noon(office)
+    shifted = payroll(25, **once) | (before or {}) | ON_BUSINESS_DAYS
+    office.deploy(shifted)
+    office.deploy(shifted | {"expect": "40d"})
+    office.live_until(5, 31)
+    assert (office.done["pay"], office.outstanding()) == ([5], [])
+
+
+@EITHER
+@pytest.mark.parametrize("keys", [{"exclude": ["2027-04-20"]}, {"cron": "0 9 20 1,7 *"}, None], ids=str)
+def test_a_month_that_the_edit_omits_on_purpose_is_excused(office, once, keys):
+    office.deploy(payroll(20, **once))
+    office.live_until(4, 10)
+    if keys is None:
+        office.cli("delete hr/payroll")
+    else:
+        office.deploy(payroll(20, **once) | keys)
+    office.live_until(4, 30)
+    assert (office.done["pay"], office.outstanding()) == ([], [])
+
+
+@EITHER
+def test_the_months_before_a_later_start_make_one_item(office, once):
+    office.deploy(payroll(20, **once))
+    office.live_until(4, 10)
+    assert "no run is left for 2027-04-01 to 2027-06-30" in office.deploy(payroll(20, start="2027-07-01", **once))
+    office.live_until(7, 31)
+    assert (office.done["pay"], office.outstanding()) == ([7], OMITTED)
+    (row,) = json.loads(office.cli("runs --outstanding --json"))
+    assert "before its start, 2027-07-01" in row["outstanding"]["note"]
+
+
+@EITHER
+def test_an_omitted_month_is_withdrawn_when_it_gets_an_occurrence_again(office, once):
+    office.deploy(payroll(20, **once), payslips("payroll"))
+    office.deploy(payroll(20, start="2027-05-01", **once), payslips("payroll"))
+    office.live_until(4, 22)
+    assert office.outstanding() == [*OMITTED, ("payslips", "not_succeeded")]
+    assert "no longer outstanding" in office.deploy(payroll(28, **once), payslips("payroll"))
+    assert office.outstanding() == []
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+def follow_the_report(office, once):
+    report = entry("report", "report", cron="0 9 5 * *")
+    office.deploy(report, payroll(20, **once))
+    office.live_until(4, 10)
+    dependant = {key: value for key, value in payroll(20, after="report", **once).items() if key != "cron"}
+    return report, office.deploy(report, dependant)
+
+
+@EITHER
+def test_a_payment_that_begins_to_follow_a_job_that_has_run_is_outstanding(office, once):
+    _, printed = follow_the_report(office, once)
+    assert "a period is left out" in printed
+    assert office.outstanding() == [("payroll", "retimed")]
+    run_first_item(office)
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+@EITHER
+def test_rolling_that_back_withdraws_the_item(office, once):
+    report, _ = follow_the_report(office, once)
+    office.deploy(report, payroll(20, **once))
+    office.live_until(4, 30)
+    assert (office.done["pay"], office.outstanding()) == ([4], [])
