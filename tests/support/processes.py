@@ -144,11 +144,20 @@ class Cluster:
             code = main(args)
         return subprocess.CompletedProcess(args, code, out.getvalue(), err.getvalue())
 
-    def call(self, *args: str, config: str = "operator.toml", program: Path = ROOT) -> subprocess.CompletedProcess[str]:
+    def call(
+        self, *args: str, config: str = "operator.toml", program: Path = ROOT, stdin: str | None = None
+    ) -> subprocess.CompletedProcess[str]:
         """Run a CLI command in a subprocess, using the build at `program`."""
         env = {**ENVIRON, "PYTHONPATH": str(program), "FENCEPOST_CONFIG": str(self.dir / config)}
         return subprocess.run(
-            [*FENCEPOST, *args], capture_output=True, text=True, timeout=HANG_S, cwd=self.folder, env=env, check=False
+            [*FENCEPOST, *args],
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=HANG_S,
+            cwd=self.folder,
+            env=env,
+            check=False,
         )
 
     def json(self, *args: str, config: str = "operator.toml") -> Any:

@@ -68,9 +68,11 @@ class OldCluster(Cluster):
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def define(self, text, *options):
+    def define(self, text):
+        """Add definitions. They are piped, because a named file would own them, and could not omit them later."""
         (self.folder / "schedules.toml").write_text(text)
-        return self.run("apply", "-f", "schedules.toml", *options)
+        done = self.call("apply", "-f", "/dev/stdin", program=self.build, stdin=text)
+        assert done.returncode == 0, done.stderr
 
     def wait_state(self, name, state):
         return self.runs("--schedule", f"ops/{name}", "--state", state)[0]["run_id"]
