@@ -2,6 +2,8 @@
 
 import pytest
 
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.worker.protocol import Acceptance, Finish
 from tests.fencepost.commands.test_retimed_payments import (
     load,
     occurrence,
@@ -268,3 +270,19 @@ def test_a_second_move_of_a_weekly_interval_does_not_repeat_the_week_of_a_settle
     assert not predicts_page(site, weekly(8))
     site.advance(8 * DAY, 15 * DAY, work=True)
     assert (site.drain(), outstanding(site)) == ([4 * DAY, 15 * DAY], [])
+
+
+def test_a_success_on_the_short_path_settles_the_skip(site):
+    site.send(plain(6))
+    site.advance(6, work=True)
+    site.send(plain(7, **FIXED))
+    site.advance(7, 8)
+    site.cli("trigger demo/tick")
+    run_id, n = site.start()
+    now_ms = site.clock.now_ms
+    accepted = Acceptance(execution_id="x", started_ms=now_ms)
+    finish = Finish(
+        run_id=run_id, attempt=n, incarnation="a", ledger="l", ended_ms=now_ms, succeeded=True, accepted=accepted
+    )
+    assert site.live.commit(ReportOp("w1", finish)).kind == "recorded"
+    assert outstanding(site) == []
