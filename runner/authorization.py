@@ -138,6 +138,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/resolve/batch"): _RESOLVE_RUNS,
         ("POST", "/v1/resolve/period"): _CHANGE_NAMED,
         ("POST", "/v1/resolve/range"): _CHANGE_NAMED,
+        ("POST", "/v1/apply/refusal"): _CHANGE_ALL,
         ("POST", "/v1/freeze"): _CHANGE_ALL,
         ("POST", "/v1/unfreeze"): _CHANGE_ALL,
         ("POST", "/v1/drain"): _CHANGE_ALL,

@@ -104,7 +104,7 @@ def _cases(voters: runners.Runners) -> Iterator[tuple[str, Sequence[Request]]]:
     yield "Roll that back", [(DEPLOY, _daily("a", 3))]
     yield (
         f"{CONCURRENT_APPLIES} concurrent applies of 1,000",
-        [("/v1/apply", _daily(f"b{n}", 1)) for n in range(CONCURRENT_APPLIES)],
+        [("/v1/apply?force=true", _daily(f"b{n}", 1)) for n in range(CONCURRENT_APPLIES)],  # they are copies
     )
     now_s = int(time.time())
     past = {"at": [timestamp(now_s - MAX_WAITING + n) for n in range(MAX_WAITING)]}

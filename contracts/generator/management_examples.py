@@ -102,6 +102,7 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     "/v1/clock/accept": {},
     "/v1/clock/rewind": {},
     "/v1/backup": {"voter": "node1", "applied_index": 40},
+    "/v1/apply/refusal": {"source": "schedules.toml"},
     "/v1/voters/replace": {"voter": "node2", "disk_id": "f" * 32},
     "/v1/attest": {"run_id": "r1", "attempt": 1, "row_revision": 1, **STATEMENT},
     "/v1/attest/incarnation": {

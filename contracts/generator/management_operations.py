@@ -335,6 +335,12 @@ OPERATIONS: Final = {
         description="Adds an audit log entry. Status and metrics report the age of the latest backup.",
         refusals="422",
     ),
+    ("POST", "/v1/apply/refusal"): _change(
+        "report_refusal",
+        "Report that `fencepost up` cannot apply its definitions",
+        description="Raises the condition `definitions_refused` for two minutes. Nothing is stored.",
+        refusals="",
+    ),
     ("POST", "/v1/voters/replace"): _change(
         "replace_voter",
         "Admit a voter's replacement disk",

@@ -4153,6 +4153,58 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/apply/refusal:
+    post:
+      operationId: report_refusal
+      summary: Report that `fencepost up` cannot apply its definitions
+      description: Raises the condition `definitions_refused` for two minutes. Nothing is stored. Requires a credential
+        for all namespaces; otherwise returns 403.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/min_version'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RefusalBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RefusalBody'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/voters/replace:
     post:
       operationId: replace_voter
@@ -9543,6 +9595,19 @@ components:
         resolved:
           description: how many deliveries are passed over because a person has resolved them; omitted if none is.
           type: integer
+    RefusalBody:
+      description: Body and result of POST /v1/apply/refusal.
+      type: object
+      additionalProperties: false
+      properties:
+        source:
+          description: the file or modules whose definitions were refused; null once they are accepted.
+          type:
+          - string
+          - 'null'
+          maxLength: 100
+          minLength: 1
+          default: null
     RefusalForm:
       description: Why a run or job is left unchanged.
       type: object
@@ -11435,6 +11500,7 @@ components:
       - survey
       - untracked_pods
       - unapplied
+      - refused_definitions
       - redirected
       - runs
       - waiting_pools
@@ -11582,6 +11648,11 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/UnappliedForm'
+        refused_definitions:
+          description: see `WorkersForm`; empty unless this voter is the owner.
+          type: array
+          items:
+            type: string
         redirected:
           description: workers that keep polling this voter although another one is the owner.
           type: array
@@ -13133,6 +13204,7 @@ components:
       - truncated
       - untracked_pods
       - unapplied
+      - refused_definitions
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -13199,6 +13271,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UnappliedForm'
+        refused_definitions:
+          description: the file or modules of each `fencepost up` whose last apply was refused.
+          type: array
+          items:
+            type: string
     Problem:
       description: RFC 9457.
       type: object

@@ -11,6 +11,7 @@ TITLES: Final = {
     "clock_stepped": "a jump of the clocks",
     "console_certificate": "an expiring console certificate",
     "console_down": "a console that is down",
+    "definitions_refused": "definitions that were refused",
     "disk_full": "a full disk",
     "disk_low": "a nearly full disk",
     "disk_not_accepted": "a replacement voter that is not accepted",

@@ -306,6 +306,20 @@ def _never_applied(status: StatusForm) -> Iterator[Finding]:
 
 
 @catalog.define(
+    "definitions_refused",
+    "warning",
+    subject="file or modules",
+    cause="`fencepost up` cannot apply its definitions, because they are invalid or were refused. It keeps running the"
+    " previous ones.",
+    next_step="The log of `fencepost up` has the reason and the fix.",
+    notify_after_s=SOON_S,
+)
+def _definitions_refused(status: StatusForm) -> Iterator[Finding]:
+    for source in map(printable, status.refused_definitions):
+        yield Finding(f"The definitions in {source} were refused, so the previous ones keep running.", source)
+
+
+@catalog.define(
     "calendar_ending",
     "warning",
     subject="calendar",

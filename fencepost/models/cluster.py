@@ -38,6 +38,9 @@ SERVE_POOL_HINT = (
     " them; if it was invited, run `fencepost worker pools NAME POOL,...`"
 )
 UNLIST_POOLS_HINT = "delete `pools` from its worker.toml and restart it, so that it serves the pools of its credential"
+MAX_SOURCE_CHARS: Final = 100
+REPORT_REFUSAL_S: Final = 30
+"""How often `fencepost up` repeats a refused apply, and its report of the refusal."""
 
 
 class Healthy(Struct):
@@ -288,6 +291,7 @@ class WorkersForm(Struct, frozen=True):
         survey: null until this owner has completed one.
         rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
         untracked_pods: job pods whose attempt is not on record; long lists are truncated.
+        refused_definitions: the file or modules of each `fencepost up` whose last apply was refused.
         unapplied: declared schedules that nobody has applied; long lists are truncated.
         truncated: the names of the incomplete lists.
     """
@@ -305,6 +309,7 @@ class WorkersForm(Struct, frozen=True):
     truncated: list[str] = []
     untracked_pods: list[UntrackedPodForm] = []
     unapplied: list[UnappliedForm] = []
+    refused_definitions: list[str] = []
 
 
 class FreezeForm(Struct, frozen=True):
@@ -340,6 +345,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         missing: see `WorkersForm`; null unless this voter is the owner.
         survey: see `WorkersForm`; null unless this voter is the owner.
         untracked_pods: see `WorkersForm`; null unless this voter is the owner.
+        refused_definitions: see `WorkersForm`; empty unless this voter is the owner.
         unapplied: see `WorkersForm`; null unless this voter is the owner.
         redirected: workers that keep polling this voter although another one is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
@@ -408,6 +414,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     survey: SurveyForm | None = None
     untracked_pods: list[UntrackedPodForm] | None = None
     unapplied: list[UnappliedForm] | None = None
+    refused_definitions: list[str] = []
     redirected: list[str] = []
     runs: dict[str, int]
     waiting_pools: list[str]
@@ -523,6 +530,16 @@ class Rewound(Decided):
     notes: list[str] | UnsetType = UNSET
 
 
+class RefusalBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body and result of POST /v1/apply/refusal.
+
+    Attributes:
+        source: the file or modules whose definitions were refused; null once they are accepted.
+    """
+
+    source: Annotated[str, Meta(min_length=1, max_length=MAX_SOURCE_CHARS)] | None = None
+
+
 class ReplaceBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/voters/replace.
 
@@ -553,4 +570,5 @@ UNDRAIN: Final = Mutation("/v1/undrain", WorkerBody, Drained, Subject.WORKER)
 ACCEPT_CLOCK: Final = Mutation("/v1/clock/accept", EmptyBody, Decided)
 REWIND_CLOCK: Final = Mutation("/v1/clock/rewind", EmptyBody, Rewound)
 RECORD_BACKUP: Final = Mutation("/v1/backup", BackupBody, Decided)
+REPORT_REFUSAL: Final = Mutation("/v1/apply/refusal", RefusalBody, RefusalBody)
 REPLACE_VOTER: Final = Mutation("/v1/voters/replace", ReplaceBody, Replaced, Subject.VOTER)

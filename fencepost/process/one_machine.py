@@ -104,19 +104,19 @@ def run(
         modules: modules with Python tasks, and with schedules, which are applied together with the file's.
 
     Raises:
-        InputError: the schedule file is invalid, or the hold is too low; nothing was created.
+        InputError: the hold is too low, or the definitions are invalid with none to keep; nothing was created.
         Unfit: a voter's data folder is missing.
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
     refuse_outdated_hold(os.environ)  # the voter would too, but only after the worker has opened its ledger
-    first_load = preload(file, modules)
+    first_load = _preload_at_start(file, data, modules, is_dev=live)
     folder = _prepare_folder(file, data)
     stop = _StopRequest()
     stopping = stop.stopping
     terminal = DevTerminal(folder / "worker.log", write, stopping)
     write = terminal.write
-    reloader = CodeReloader(modules, first_load.loaded.folders if live else (), write)
+    reloader = CodeReloader(modules, first_load.loaded.folders if live and first_load else (), write)
     logs = [folder / f"{name}.log" for name in (*_local_voter_names(folder), "worker", "console")]
     with (
         _stop_on_signal(stop, is_dev=live),
@@ -131,7 +131,7 @@ def run(
 
         operator = load_client(folder / "operator.toml")
         client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
-        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules, force=live)
+        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules, is_dev=live)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         if platform.system() != "Linux":
             write(_OFF_LINUX)
@@ -140,7 +140,7 @@ def run(
             if time.monotonic() > deadline_s:
                 write(_quorum_wait_message(folder))
                 deadline_s = math.inf
-        preloaded: Preloaded | None = first_load
+        preloaded = first_load
         # The code may have changed since `preload`: by an edit under `dev`, or by a deployment during a long wait.
         if live or time.monotonic() > late_s:
             preloaded = supervise_during(partial(_preload_again, file, modules))
@@ -163,6 +163,20 @@ def run(
             stopping.wait(POLL_S)
         _announce_stop(follower, write, stop)
     return Exit.DONE
+
+
+def _preload_at_start(
+    file: Path | None, data: Path | None, modules: Sequence[str], *, is_dev: bool
+) -> Preloaded | None:
+    """Load the definitions, or raise InputError. Return None if `up` can run its previous definitions instead."""
+    try:
+        return preload(file, modules)
+    except InputError:
+        # A typo must not stop every schedule at the next reboot. Modules that fail to load would stop the worker too.
+        has_applied = file is not None and file.is_file() and (_folder_of(file, data) / NAMES_FILE).exists()
+        if is_dev or modules or not has_applied:
+            raise
+        return None
 
 
 def _preload_again(file: Path | None, modules: Sequence[str]) -> Preloaded | None:
@@ -215,9 +229,13 @@ def _supervise_during(
     return None
 
 
+def _folder_of(file: Path | None, data: Path | None) -> Path:
+    return (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
+
+
 def _prepare_folder(file: Path | None, data: Path | None) -> Path:
     """Return the cluster folder, after creating it if necessary and making it private."""
-    folder = (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
+    folder = _folder_of(file, data)
     if is_new := not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
     _make_private(folder)

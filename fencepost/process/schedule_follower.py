@@ -26,10 +26,11 @@ from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
+from fencepost.models.cluster import MAX_SOURCE_CHARS, REPORT_REFUSAL, REPORT_REFUSAL_S, RefusalBody
 from fencepost.models.definitions import Applied, ApplyBody
 from fencepost.models.runs import EventForm, RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
-from fencepost.models.wording import abbreviate
+from fencepost.models.wording import abbreviate, printable
 from fencepost.process.loading_process import Loaded, load_in_new_process
 from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import format_timestamp, uuid7
@@ -43,6 +44,7 @@ MAX_RUNS: Final = 200
 PENDING_PREFIX: Final = "+"
 """In the state file, marks a name whose apply has started but may not have completed."""
 
+_TRANSIENT_CODES: Final = frozenset({None, "service_unavailable"})
 _IN_PROCESS: Final = "process "
 """Begins the execution ID of an in-process task."""
 _COMMAND_AT_STOP: Final = "keeps running, and the next start reattaches to it"
@@ -113,18 +115,20 @@ class ScheduleFollower:
         now_ms: Callable[[], int],
         *,
         modules: Sequence[str] = (),
-        force: bool = False,
+        is_dev: bool = False,
     ) -> None:
         """Report runs from now on; nothing is applied yet.
 
         Args:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
             modules: their declared schedules count as part of the file.
-            force: apply also what would repeat or lose work.
+            is_dev: a person is watching, so each apply is forced, and an error raises no condition.
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._modules, self._label = modules, str(file or ", ".join(modules))
-        self._force = force
+        self._is_dev = is_dev
+        self._refused_ms: int | None = None
+        self._is_invalid = False
         self._file_versions: _Versions | None = None
         self._last_error = ""
         self._replaced_workers: set[str] | None = None
@@ -184,15 +188,16 @@ class ScheduleFollower:
         """Apply the file if it or a calendar file changed, and print the result. An invalid file changes nothing.
 
         Disables definitions removed from the file and enables those added back. The next call retries a cluster error.
+        A refusal is retried every `REPORT_REFUSAL_S`, because time or an operator may lift it.
 
         Args:
             preloaded: for the first call. It saves an import of the modules, unless a file has changed since.
         """
         if self._replaced_workers is not None and self._fetch_incarnations() - self._replaced_workers:
             self._replaced_workers = self._file_versions = None
-        if self._file_versions is not None and all(
-            _file_version(path) == stamp for path, stamp in self._file_versions.items()
-        ):
+        known = self._file_versions
+        if known is not None and all(_file_version(path) == stamp for path, stamp in known.items()):
+            self._follow_up_refusal()
             return
         versions = _watched_versions(self._file)  # before reading, so that no concurrent save is missed
         try:
@@ -214,12 +219,36 @@ class ScheduleFollower:
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
-        except (Failure, Uncertain) as error:  # transient or unknown: retry at the next poll
+            self._last_error, self._is_invalid = "", True
+        except (Failure, Uncertain) as error:
             if str(error) != self._last_error:
                 self._write(f"{error}\n{self._label} has not been applied yet")
-            self._last_error = str(error)
+            self._last_error, self._is_invalid = str(error), False
+            if not isinstance(error, Failure) or error.code in _TRANSIENT_CODES:
+                return  # the next poll retries
+        else:
+            self._last_error, self._is_invalid = "", False
+        self._file_versions = versions
+        self._report_refusal(is_refused=self._is_invalid or bool(self._last_error))
+
+    def _follow_up_refusal(self) -> None:
+        """Plan another try of a refused apply. Only an edit can fix invalid definitions, so just report those again."""
+        if self._refused_ms is None or abs(self._now_ms() - self._refused_ms) < REPORT_REFUSAL_S * 1000:
             return
-        self._file_versions, self._last_error = versions, ""
+        if self._is_invalid:
+            self._report_refusal(is_refused=True)
+        else:
+            self._file_versions = None
+
+    def _report_refusal(self, *, is_refused: bool) -> None:
+        """Raise, renew or end the condition `definitions_refused`. If this fails, a later report or its expiry follows."""
+        was_refused = self._refused_ms is not None
+        self._refused_ms = self._now_ms() if is_refused else None
+        if self._is_dev or not (is_refused or was_refused):
+            return
+        source = printable(self._modules[0] if self._file is None else self._file.name)
+        with suppress(Failure, Uncertain):
+            self._send_change(REPORT_REFUSAL.call(RefusalBody(source[:MAX_SOURCE_CHARS] if is_refused else None)))
 
     def _print_new_notes(self, notes: list[str]) -> None:
         for note in notes:
@@ -273,7 +302,7 @@ class ScheduleFollower:
     ) -> Applied:
         """Apply the definitions. The cluster treats the names that left the file as `apply --prune` would."""
         body = replace(body, withdrawn=tuple(sorted(withdrawn)))
-        return self._send_change(api.apply(body, force=self._force).with_query(**source)).value
+        return self._send_change(api.apply(body, force=self._is_dev).with_query(**source)).value
 
     def _load_names(self) -> tuple[set[str], set[str]]:
         """Read the state file: the definition names of the last completed apply, and of interrupted applies since."""

@@ -173,6 +173,7 @@ async def deletions(at: Rig, incident: IncidentDriver) -> None:
         await at.ask(404, f"POST /v1/endpoints/{path}", CDN)
     for path in ("cancel", "rerun", "redeliver"):
         await at.ask(404, f"POST /v1/{path}", {"run_id": "nobody"})
+    await at.ask(200, "POST /v1/apply/refusal", {"source": "schedules.toml"})
     await at.ask(200, "POST /v1/drain", {"worker": "worker1"})
     incident.do(SetDrained(incident.operation(), "worker1/0123abcd", drained=True))
     await at.ask(409, "POST /v1/undrain", {"worker": "worker1/0123abcd"})
@@ -256,7 +257,7 @@ async def enabled_copy(at):
     blue = {"namespace": "copies", "name": "blue"}
     await at.ask(200, "POST /v1/apply", {"schedules": [payment | blue]})
     await at.ask(200, "POST /v1/disable", blue)
-    await at.ask(200, "POST /v1/apply", {"schedules": [payment | {"name": "green"}]})
+    await at.ask(200, "POST /v1/apply?force=true", {"schedules": [payment | {"name": "green"}]})
     assert (await at.ask(200, "POST /v1/enable", blue))["warnings"]
 
 
@@ -354,7 +355,7 @@ async def common_refusals(at: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
         if method == "POST":
             text = request_bytes(method, path, right, b"Content-Type: text/plain", body=b"{}")
             assert (await at.raw(method, path, text)).status == 415
-            if path != "/v1/voters/replace" and not path.endswith("/batch"):  # these store no result under their key
+            if not path.endswith(("/voters/replace", "/refusal", "/batch")):  # these store no result under their key
                 await at.ask(422, f"POST {path}?because=checked", BODIES[path], key=used)
 
 

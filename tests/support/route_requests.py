@@ -160,6 +160,7 @@ def _changes(site):
         "/v1/credentials/pools": [Call({"name": "w9", "pools": ["default"]})],
         "/v1/join": [Call({"digest": "3" * 64, "host": "host9"}, principal=NEWCOMER)],
         "/v1/backup": [Call({"voter": "node1", "applied_index": 1})],
+        "/v1/apply/refusal": [Call({"source": "schedules.toml"})],
         "/v1/voters/replace": [Call({"voter": "node2"})],
         "/v1/clock/accept": [Call({})],
         "/v1/clock/rewind": [Call({}, status=409, after_ms=-3 * DAY_MS)],

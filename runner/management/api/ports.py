@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Head
 from fencepost.runner.management.api.batch_budget import BatchBudget
+from fencepost.runner.management.api.refusal_reports import RefusalReports
 from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.ports import Node
@@ -266,6 +267,11 @@ class Voter(Protocol):
     @property
     def batch_budget(self) -> BatchBudget:
         """The limit on the items that batches have in flight."""
+        ...
+
+    @property
+    def refusal_reports(self) -> RefusalReports:
+        """The refusals that `fencepost up` has reported to this voter."""
         ...
 
     @property

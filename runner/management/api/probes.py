@@ -158,6 +158,7 @@ def _read_status(
         limit=limit,
     )
     form = replace(form, ca=management.ca, consoles=management.consoles(), in_kubernetes=management.in_kubernetes)
+    form = replace(form, refused_definitions=management.refusal_reports.sources(principal, mono_s))
     form = with_unresolved(db, form, found.unresolved)
     if found.restored is not None:
         form = replace(form, restored=found.restored)

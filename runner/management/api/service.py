@@ -55,6 +55,7 @@ from fencepost.runner.management.api.partial_apply import reject_partial_apply
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import JoinConfig, Member, Owner
 from fencepost.runner.management.api.reader import Reader
+from fencepost.runner.management.api.refusal_reports import RefusalReports
 from fencepost.runner.management.api.replies import (
     RELAYED,
     STALE,
@@ -136,6 +137,7 @@ class Management:
     freeze_deadlines: FreezeDeadlines = field(default_factory=FreezeDeadlines)
     batch_budget: BatchBudget = field(default_factory=BatchBudget)
     namespace_locks: NamespaceLocks = field(default_factory=NamespaceLocks)
+    refusal_reports: RefusalReports = field(default_factory=RefusalReports)
     dropped_log_lines: Callable[[], int] = int
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:

@@ -47,6 +47,7 @@ NOT_PAIRED = {
         *(f"fencepost credential {each}" for each in ("add", "issue", "rotate", "revoke")),
         *("POST /v1/join", "fencepost join", "fencepost worker add", "fencepost worker pools"),
     ),
+    "only raises a condition": ("POST /v1/apply/refusal",),
     "changes the voters, and no run or definition": (
         *("POST /v1/voters/replace", "POST /v1/voters/invite", "POST /v1/backup"),
         *(

@@ -317,5 +317,5 @@ def test_dev_warns_of_a_copy_that_was_never_in_its_file(site, tmp_path):
     path, lines = tmp_path / "dev.toml", []
     path.write_text(toml_file([payment("new")]))
     client = incident.client(site.owner)
-    ScheduleFollower(path, tmp_path / "names", client, lines.append, site.clock.wall_ms, force=True).apply_if_changed()
+    ScheduleFollower(path, tmp_path / "names", client, lines.append, site.clock.wall_ms, is_dev=True).apply_if_changed()
     assert (COPY in "\n".join(lines), site.names()) == (True, {"old", "new"})

@@ -103,7 +103,7 @@ def test_a_refusal_that_cannot_be_stored_stays_unknown(shop, monkeypatch, line, 
 def test_a_stored_refusal_outlasts_its_cause(shop):
     body = {"namespace": "demo", "name": "tock", "from": PAST, "to": PAST}
     first = decoded(shop.post("/v1/backfill", body, shop.key))
-    assert shop.post("/v1/apply", {"schedules": [TICK | {"name": "tock"}]}).status == 200
+    assert shop.post("/v1/apply", {"schedules": [TICK | {"name": "tock", "command": {"argv": ["tock"]}}]}).status == 200
     again = decoded(shop.post("/v1/backfill", body, shop.key))
     assert (first["status"], first["code"], first["again"]) == (404, "no_such_schedule", False)
     assert again == first | {"again": True, "detail": again["detail"]}

@@ -78,6 +78,7 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/clock/accept": {},
     "/v1/clock/rewind": {},
     "/v1/backup": {"voter": "node1", "applied_index": 1},
+    "/v1/apply/refusal": {},
     "/v1/voters/replace": {"voter": "node1"},
     "/v1/attest": {"run_id": "RUN", "attempt": 1, "row_revision": 1, **STATEMENT},
     "/v1/attest/restored/batch": {"generation": 1, "attempts": [ATTEMPT], **STATEMENT},

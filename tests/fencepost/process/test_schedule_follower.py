@@ -299,7 +299,7 @@ def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
 
     class Recording(Voter):
         def answer(self, method, target, body, headers):
-            if target.startswith("/v1/apply"):
+            if target.startswith("/v1/apply?"):
                 applied.append(json.loads(body)["calendars"][0]["dates"])
             return super().answer(method, target, body, headers)
 
@@ -332,7 +332,9 @@ def test_an_empty_file_is_accepted_but_disables_nothing(tmp_path, applied, messa
     (tmp_path / "s.toml").write_text("# only jobs\n")
     (tmp_path / "followed").write_text(applied)
     printed = []
-    ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", None, printed.append, lambda: 0).apply_if_changed()
+    ScheduleFollower(
+        tmp_path / "s.toml", tmp_path / "followed", None, printed.append, lambda: 0, is_dev=True
+    ).apply_if_changed()
     assert message in printed[0]
 
 
@@ -347,9 +349,9 @@ def test_a_file_that_is_saved_after_the_preload_is_read_again(tmp_path, monkeypa
     preloaded = preload(file, ["jobs"])
     Path(edited).write_text("not TOML")
     lines = []
-    ScheduleFollower(file, Path("followed"), None, lines.append, lambda: 0, modules=["jobs"]).apply_if_changed(
-        preloaded
-    )
+    ScheduleFollower(
+        file, Path("followed"), None, lines.append, lambda: 0, modules=["jobs"], is_dev=True
+    ).apply_if_changed(preloaded)
     (message,) = lines
     assert edited in message
     assert message.endswith("the schedules are unchanged")

@@ -44,7 +44,7 @@ async def test_job_output_and_messages_are_redacted_for_a_viewer() -> None:
 async def test_a_tenant_over_quota_is_told_its_usage(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(quota, "MAX_DEFINITIONS", 1)
     owner, follower, _ = live_cluster()
-    first, second = ({"schedules": [TICK | {"name": name}]} for name in ("first", "second"))
+    first, second = ({"schedules": [TICK | {"name": name, "idempotent": True}]} for name in ("first", "second"))
     assert (await change(follower, "/v1/apply", first, 1, principal=TENANT)).status == 200
     refused = await change(follower, "/v1/apply", second, 2, principal=TENANT)
     assert refused.status == 409

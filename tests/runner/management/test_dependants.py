@@ -103,7 +103,7 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
     owner, live = await started()
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
-    renamed = [LOAD | {"name": "load"}, REPORT | {"after": "load"}]
+    renamed = [LOAD | {"name": "load", "command": {"argv": ["load"]}}, REPORT | {"after": "load"}]
     assert (await change(owner, "/v1/apply", {"schedules": renamed}, 2)).status == 200
     ((_, says),) = await why(owner, "report", "01:00", "01:00")
     assert says.endswith("it can be backfilled once that run has succeeded")

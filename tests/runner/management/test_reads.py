@@ -336,7 +336,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
         "backup", "overloaded", "stranded", "redirected", "blocked_pools",
         "unresolved", "troubled", "certificates", "rollback", "rollback_reports", "missing", "survey", "conditions",
-        "untracked_pods", "unapplied", "in_kubernetes", "restored",
+        "untracked_pods", "unapplied", "refused_definitions", "in_kubernetes", "restored",
         "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca", "consoles",
         "late", "unknown_required", "unpaged_namespaces", "contradicted", "unresolved_hosts", "past_timeout", "leftover_work", "failing_tasks", "retrying", "killed_processes", "failing_workers", "quotas", "notifies_conditions", "checked_at",
         "outstanding", "outstanding_counts", "outstanding_groups", "forgotten_ids",

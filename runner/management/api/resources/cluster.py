@@ -4,11 +4,15 @@ import sqlite3
 from difflib import get_close_matches
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.cluster import (
     REPLACE_VOTER,
+    REPORT_REFUSAL,
+    RefusalBody,
     ReplaceBody,
 )
 from fencepost.models.queries import LIST_WORKERS, NoQuery
@@ -53,11 +57,22 @@ def get_workers(request: Request, _: NoQuery) -> ParsedRequest:
 
     async def answer(voter: Voter) -> Reply:
         valid_workers = voter.bearers.principals_with_role("worker")
-        return json_reply(
-            await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, valid_workers))
-        )
+        form = await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, valid_workers))
+        sources = voter.refusal_reports.sources(request.principal, voter.clock.mono_s())
+        return json_reply(replace(form, refused_definitions=sources))
 
     return OwnerRequest(answer)
+
+
+@router.post(REPORT_REFUSAL)
+def post_refusal(request: Request) -> ParsedRequest:
+    body = body_without_query(request, RefusalBody)
+
+    async def answer(voter: Voter) -> Reply:
+        voter.refusal_reports.record(request.principal, body.source, voter.clock.mono_s())
+        return json_reply(body)
+
+    return OwnerRequest(answer, is_change=True)
 
 
 @router.post(REPLACE_VOTER)

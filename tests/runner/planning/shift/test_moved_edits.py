@@ -97,7 +97,7 @@ async def test_a_waiting_payday_survives_an_edit_and_gets_no_second_occurrence(e
 async def test_removing_shift_leaves_a_waiting_payday_outstanding(edit):
     payroll = await Payroll.declared(NEXT, PAYSLIPS | {"idempotent": True}, required=None)
     payroll.live_until("01-25 12:00")
-    await payroll.edit(shift=None, **edit)
+    await payroll.edit(shift=None, force=True, **edit)
     payroll.live_until("02-01")
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
     assert not payroll.row().is_shifted
