@@ -225,13 +225,17 @@ async def _load_trigger(ctx: PageContext) -> DialogData:
         "frozen": since,
         "error": found.error,
         "count": 0 if since or found.error else 1,
+        "has_once": bool(found.rows and found.rows[0].once),
+        "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
     }
-    if period := ctx.param("period"):  # the cautions are about a run that gets today's date
-        unconcerned = {"outstanding": (), "unsettled_runs": (), "waiting": None, "neighbors": None}
-        return {**dialog, **unconcerned, "fields": {"schedule": name, "period": period}}
+    # These cautions are about an extra run. Under `once`, a run replaces its occurrence or is refused.
+    no_cautions = {"unsettled_runs": (), "waiting": None, "neighbors": None}
+    if period := ctx.param("period"):
+        return {**dialog, **no_cautions, "outstanding": (), "fields": {"schedule": name, "period": period}}
+    if dialog["has_once"]:
+        return {**dialog, **no_cautions}
     return {
         **dialog,
-        "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
         "unsettled_runs": runs,
         "waiting": found.rows[0].awaiting_upstream if found.rows else None,
         **await load_second_run(ctx, next(iter(found.rows), None)),

@@ -9,6 +9,7 @@ import pytest
 from fencepost.models.periods import period_label
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import recent_periods
+from tests.fencepost.console.test_bulk_actions import hidden_fields
 from tests.support.console import console
 from tests.support.recovering import DONE, RUN, Person
 from tests.support.required import MINUTE_MS, Site, schedule
@@ -169,6 +170,36 @@ async def test_the_page_of_an_outstanding_skip_links_its_holder_and_has_no_rerun
     assert "It is outstanding until" in text
     assert re.search(r"(?s)Its arguments.*false.*holder.*true", text)
     assert ("act/resolve" in text, "act/rerun" in text) == (True, False)
+
+
+async def corrected_failure():
+    site = await Payout.declared()
+    failed = site.fail(site.occurrence(0))
+    await site.apply(schedule(cron="0 6 * * *", once=ONCE, params=PARAMS, command={"argv": ["payout", "corrected"]}))
+    return site, failed
+
+
+async def test_the_console_refuses_a_trigger_after_a_correction_with_the_rerun():
+    site, failed = await corrected_failure()
+    async with console((site.voter, site.follower)) as pages:
+        await pages.sign_in()
+        dialog = await pages.get("act/trigger?schedule=demo/payout")
+        assert ("has outstanding work" in dialog, "extra run" in dialog) == (True, False)
+        refusal = await (await pages.post("act/trigger", **hidden_fields(dialog))).text()
+    assert (f"rerun {failed} --current" in refusal, "--force" in refusal) == (True, False)
+    assert site.work() == []
+
+
+def test_recover_reruns_a_corrected_failure_once():
+    site, _ = asyncio.run(corrected_failure())
+    Person(site.voter, "r", "current", "the bank has no file")
+    assert (site.work(), asyncio.run(site.items())) == ([("payout", 360)], [])
+
+
+def test_recover_asks_nothing_about_a_failure_that_a_forced_run_has_settled():
+    site, _ = asyncio.run(corrected_failure())
+    site.succeed(asyncio.run(site.named("/v1/trigger", force=True))["run_id"])
+    assert (Person(site.voter).code, site.work()) == (0, [])
 
 
 async def varied_periods():

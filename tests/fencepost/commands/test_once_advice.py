@@ -2,13 +2,17 @@
 
 import json
 import re
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 import fencepost
+from fencepost.provisioning.restore import _advise_on_early_work
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.testing.memory_voter import MemoryNode
 from tests.fencepost.commands.test_once_payments import PLAIN, Bank, payment
-from tests.support.once_shop import PARAMS, OnceShop
+from tests.support.once_shop import DOCS, PARAMS, OnceShop
 
 MONTHLY = {"once": {"id": "pay", "per": "month"}}
 SHIFTED = MONTHLY | {"exclude": ["sat,sun"], "shift": {"to": "previous"}}
@@ -321,3 +325,25 @@ def test_a_change_to_yearly_does_not_warn_if_the_next_charge_has_its_own_year(tm
     bank = Bank(tmp_path)
     bank.start_with([payment("0 9 15 * *", "month")], "05-20T12:00")
     assert "afresh" not in bank.deploy(file=[yearly()], options=PLAIN)
+
+
+@pytest.mark.parametrize("version", [11, 12])
+def test_the_step_that_a_restore_prints_keeps_a_lost_early_payment_from_being_repeated(tmp_path, version):
+    bank = Bank(tmp_path)
+    bank.start_with([payment("0 9 25 * *", "month")], "01-10T12:00")
+    with closing(sqlite3.connect(":memory:")) as backup:
+        bank.db.backup(backup)
+        bank.cli("trigger demo/payout")
+        bank.run_until("01-11T12:00")
+        backup.backup(bank.db)
+    restore(bank.db, Restore(2, bank.clock.now_ms, "olga", "the voters are gone", freeze=True))
+    bank.live.machine.clear_caches()
+    command = re.search(r"`fencepost ([^`]+)`", _advise_on_early_work(version))[1]
+    assert (
+        ("--period" in command) == (version == 12) == (command in (DOCS / "incidents/disaster-recovery.md").read_text())
+    )
+    values = {"NAME": "demo/payout", "PERIOD": "2026-01", "TEXT": "paid", "TIME": "2026-01-26T00:00:00Z"}
+    bank.cli(" ".join(values.get(word, word) for word in command.split()))
+    bank.cli("unfreeze")
+    bank.run_until("01-27T12:00")
+    assert (bank.run_until("02-26T12:00"), bank.outstanding()) == (["01-10", "02-25"], [])
