@@ -138,17 +138,19 @@ async def test_without_once_a_trigger_advises_resolving_the_failure(tmp_path):
     assert f"fencepost resolve {failed} --done" in (await billing.paste(trigger)).out
     assert billing.pay() == [None]
 
+    (list_outstanding,) = commands("Cautions")
+    assert without_ids((await billing.paste(list_outstanding)).out).startswith(shown_output("Cautions"))
 
-async def test_a_forced_run_leaves_the_failure_outstanding_with_a_caution(billing):
+
+async def test_a_forced_run_settles_the_failure(billing):
     billing.fail(billing.due(1))
     billing.clock.now_ms += 2 * HOUR_MS
     (trigger,) = commands("Trigger")
     await billing.paste(trigger, expected=Exit.REFUSED)
     await billing.paste(f"{trigger} --force --because unpaid")
     assert billing.pay() == [None]
-
     (list_outstanding,) = commands("Cautions")
-    assert without_ids((await billing.paste(list_outstanding)).out).startswith(shown_output("Cautions"))
+    assert "billing/payout" not in (await billing.paste(list_outstanding)).out
 
 
 async def test_retry_now_ends_the_wait_but_reruns_nothing(billing):
