@@ -110,6 +110,11 @@ def test_a_payday_that_a_retiming_moves_to_before_a_pause_is_outstanding(per):
     assert payroll(SUNDAY, PREVIOUS, *steps, per=per).counts["payroll: outstanding"] == 1
 
 
+@pytest.mark.parametrize("edit", [{"days": "10"}, {"shift": PREVIOUS, "close": [september(MONDAY)]}])
+def test_a_month_that_an_edit_leaves_without_a_payday_is_outstanding(edit):
+    assert payroll(MONDAY, None, (SATURDAY, 12, "edit", edit)).counts["periods that an edit left without a payday"] == 1
+
+
 def test_a_retiming_among_excluded_dates_holds_back_no_later_month():
     holidays = {"close": ["2026-11-25", "2026-11-26"]}  # 25 December is open, and the 26th is a Saturday
     steps = (

@@ -73,6 +73,7 @@ class Bank:
         self._excused = set()  # dates that a pause covered
         self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
         self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
+        self._vacated = {}  # by period that an edit left without a payday, its former and its new nominal times
         self._restores = []  # the time of each, and the position in `_history` of the file in its backup
 
     def launches(self):
@@ -127,7 +128,9 @@ class Bank:
         """Apply the manual's rule: a payday is excused, or is outstanding, unless it is still to come."""
         self._excuse_covered(end)
         self._owe_without_run(lambda each: each.due <= end)
-        self._forecast.pause = None
+        start, self._forecast.pause = self._forecast.pause.start, None
+        vacated = self._vacated.items()
+        self._vacated = {period: times for period, times in vacated if not any(start < each <= end for each in times)}
 
     def _owe_without_run(self, is_stopped):
         """Expect the coming paydays that a predicate selects to become outstanding instead of running."""
@@ -137,7 +140,7 @@ class Bank:
     def deploying(self):
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
-        names = ("_forecast", "_debts", "_history", "_excused", "_retimed", "_left_out")
+        names = ("_forecast", "_debts", "_history", "_excused", "_retimed", "_left_out", "_vacated")
         saved = {name: copy(getattr(self, name)) for name in names}
         return lambda: vars(self).update(saved)
 
@@ -161,12 +164,26 @@ class Bank:
         added = forecast.coming.keys() - before.keys()
         last_due = max([*self._debts, *self._excused], default=date.min)
         self._left_out |= {day for day in added if day <= min(unshifted_until, last_due)}
+        self._note_vacated(before, is_exclusion=not is_retimed and not (terms.shift and not former.shift))
         if is_retimed:
             self._note_retiming(before)
         end = (forecast.pause and forecast.pause.until) or now
         due = [each for each in forecast.coming.values() if each.due <= now and not forecast.is_covered(each, end)]
         self._advance(is_late=True)
         return [each for each in due if each.day > doubted_until and before.get(each.day, each).due > end]
+
+    def _note_vacated(self, before, *, is_exclusion):
+        """Follow the periods whose coming payday an edit has taken away, other than by excluding a date."""
+        terms = self._forecast.terms
+        served = {period_of(terms.per, day) for day in (*self._forecast.coming, *self._debts, *self._excused)}
+        soon = [each for each in before.values() if each.nominal <= self._now() + timedelta(2 * MAX_MOVE_DAYS)]
+        for payday in () if is_exclusion else soon:
+            period = period_of(terms.per, payday.day)
+            nearby = filter(terms.is_nominal, dates_from(payday.day - timedelta(MAX_MOVE_DAYS), 2 * MAX_MOVE_DAYS))
+            days = [day for day in nearby if period_of(terms.per, day) == period]
+            if terms.shift is not None or all(map(terms.is_open, days)):
+                self._vacated[period] = [payday.nominal, *map(terms.time_on, days)]
+        self._vacated = {period: times for period, times in self._vacated.items() if period not in served}
 
     def _note_retiming(self, before):
         """The period that the former trigger has served may last until its next occurrence that is not excluded."""
@@ -326,9 +343,19 @@ class Bank:
         for day in self._debts.keys() | self._excused:
             if self.has_payslips and self.is_paid(PAYROLL, day):
                 self._account_for(PAYSLIPS, day, listed)
+        self._check_vacated(listed)
         self.counts["payroll: excused"] += len(self._excused)
         for item in outstanding:
             self._check_listed(item)
+
+    def _check_vacated(self, listed):
+        per = self._history[-1].per
+        paid = {(each.account, each.day) for each in self._launches if each.has_succeeded}
+        known = {period_of(per, day) for account, day in paid | listed | self._closed if account == PAYROLL}
+        for period, times in self._vacated.items():
+            self.counts["periods that an edit left without a payday"] += 1
+            if period not in known:
+                self._report(f"a period that an edit left out is neither paid nor outstanding: {times[0]}")
 
     def _repeats_period(self, day, listed):
         """Return whether a date is one of the first after a retiming, and its period had a payday before that."""

@@ -36,8 +36,12 @@ class PayrollWorker(Worker):
 
 
 def _item_of(row):
-    times = map(datetime.fromisoformat, (row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]))
-    return Item(account_of(row["schedule"]), *times)
+    first, last = map(
+        datetime.fromisoformat, (row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"])
+    )
+    # The run of an omitted period is a second away from its former time, if the calendar still has that.
+    margin = timedelta(seconds=1 if first.second else 0)
+    return Item(account_of(row["schedule"]), first - margin, last + margin)
 
 
 class PaydayScenario(CommandLineScenario):
