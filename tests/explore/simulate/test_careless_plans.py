@@ -25,7 +25,7 @@ def counts_of(plan):
 
 def daily(*steps, traits=(), hour=9):
     """Return the plan of a required payment at an hour in UTC. Each step begins with its hour after Tuesday 00:00."""
-    shape = {key: key in {"is_required", *traits} for key in SHAPE_ODDS}
+    shape = {key: key in {"is_required", *traits} for key in (*SHAPE_ODDS, "is_plain")}
     define = (0, "define", {"rhythm": "day", "day": 1, "hour": hour, "zone": "UTC"}, "day", shape)
     return careless_plan([define, *((TUESDAY + at, *step) for at, *step in steps)])
 
@@ -164,6 +164,37 @@ def test_a_pause_does_not_excuse_that_dependant_after_an_edit_of_the_work_and_th
     edits = (8, "edit", edit), (8, "edit", {"removes_once": True})
     steps = (7, "trigger", "payment", False), *edits, (8, "pause", "payment"), (60, "resume", False)
     assert counts_of(daily(*steps, traits=["has_receipt"]))["due periods: outstanding"] == 1
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        {"rename": ["payment", "forgotten"]},
+        {"rename": ["payment", "forgotten"], "hour": 17, "version": 2},
+        {"zone": "America/New_York", "hour": 23},
+    ],
+    ids=["rename", "rename with other work", "repeated date"],
+)
+def test_a_plain_apply_is_refused_until_it_follows_the_advice(edit):
+    counts = counts_of(daily((2, "edit", edit), traits=["is_plain", "has_receipt"], hour=0))
+    assert (counts["apply: refused"], counts["remedies"], counts["due periods: outstanding"]) == (1, 1, 0)
+
+
+def test_a_plain_apply_of_a_later_hour_needs_no_remedy_and_pays_once():
+    counts = counts_of(daily((12, "edit", {"hour": 17}), traits=["is_plain"]))
+    assert (counts["apply: accepted"], counts["apply: refused"]) == (2, 0)
+
+
+@pytest.mark.parametrize("edit", [{"hour": 5}, {"start_in_hours": 12}])
+def test_a_day_that_a_plain_apply_leaves_out_is_outstanding(edit):
+    counts = counts_of(daily((7, "edit", edit), traits=["is_plain", "has_receipt"]))
+    assert counts["omitted periods: outstanding"] == 2
+
+
+@pytest.mark.parametrize(("resumes_at", "outstanding"), [(8, 2), (12, 0)])
+def test_a_pause_excuses_that_day_only_if_it_covers_the_former_time(resumes_at, outstanding):
+    steps = (7, "pause", "payment"), (7, "edit", {"hour": 5}), (resumes_at, "resume", False)
+    assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["omitted periods: outstanding"] == outstanding
 
 
 @pytest.mark.parametrize("module", [bank, timetable])

@@ -59,6 +59,7 @@ class CommandLineScenario(Deployment):
     worker_type = Worker
     timing, cluster_type = DateScenario.timing, CrashingCluster
     watches_idle_slots = False
+    source_options = ("--set", "shop")
 
     def _now(self):
         return datetime.fromtimestamp(self.cluster.now_s(), UTC)
@@ -93,7 +94,7 @@ class CommandLineScenario(Deployment):
     async def _apply(self, tables, *, prunes=True, preamble=""):
         path = self.home / "schedules.toml"
         path.write_text(preamble + toml_file([*tables, UNRELATED]))
-        return await self._command("apply", "-f", path, "--set", "shop", *["--prune", "--yes"] * prunes)
+        return await self._command("apply", "-f", path, *self.source_options, *["--prune", "--yes"] * prunes)
 
     def _last_hours(self, hours):
         return "--from", timestamp(self.cluster.now_s() - hours * HOUR_S), "--to", timestamp(self.cluster.now_s())

@@ -32,6 +32,7 @@ SHAPE_ODDS = {
 }
 RENAMES = ("declared", "pruned", "forgotten")
 """The old name is in `renamed_from`, is only pruned, or is left as it is."""
+_PLAIN_EDITS = {"day", "hour", "zone", "timeout", "version", "rename", "start_in_hours"}
 _ACCOUNTS = ("payment", "payment", "payment", "load", "receipt")
 _FAILURE_MADE_UP_FOR = (("make_up",), ("read_advice",), ("paste",), ("end_next", "payment", "failed"))
 """Its last step causes the failure that the next burst may make up for."""
@@ -65,7 +66,24 @@ def draw_careless(seed):
             hours = random.randint(1, 3 * PERIOD_HOURS[rhythm] // 2)
             steps.append((hour, "lose_history", hours))
             hour += hours
-    return careless_plan(steps, seed)
+    return careless_plan(without_declarations(steps) if seed % 4 == 2 else steps, seed)
+
+
+def without_declarations(steps):
+    """Return the steps of a plain plan, whose schedules declare neither `once`, `idempotent` nor `required`.
+
+    Without `once`, a trigger or backfill that nothing advised may repeat a period after a warning. A new rhythm has no
+    period in common with the old one.
+    """
+    (_, _, times, _, shape), *rest = steps
+    unit = "day" if times["rhythm"] == "weekday" else times["rhythm"]
+    plain = [(0, "define", times, unit, shape | {"is_plain": True, "adopts_later": False})]
+    for hour, kind, *args in rest:
+        if kind in {"edit", "adopt"}:
+            plain.append((hour, "edit", {key: value for key, value in args[0].items() if key in _PLAIN_EDITS}))
+        elif kind not in {"trigger", "backfill"}:
+            plain.append((hour, kind, *args))
+    return plain
 
 
 def _draw_named_period(random, rhythm):

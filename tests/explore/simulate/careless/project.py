@@ -7,6 +7,7 @@ from tests.explore.simulate.operations.scenario import NAMESPACE
 
 UNRELATED = {"namespace": NAMESPACE, "name": "other", "manual": True, "command": {"argv": ["other"]}}
 """Stays in the file when the rest is pruned."""
+_DECLARATIONS = {"once", "idempotent", "required", "retry", "on_unknown"}
 
 
 def account_of(name):
@@ -36,11 +37,18 @@ class Release:
         return cls(shape, terms, {each: each for each in accounts}, {})
 
     @property
+    def is_plain(self):
+        """Whether its schedules declare nothing about repeats and losses. `terms.per` is then only the bank's period."""
+        return self.shape.get("is_plain", False)
+
+    @property
     def guarded(self):
-        return {each for each in self.names if each != "load" or self.shape["load_has_once"]}
+        return {each for each in self.names if each != "load" or self.shape["load_has_once"] or self.is_plain}
 
     @property
     def required(self):
+        if self.is_plain:
+            return set(self.names)
         return self.names.keys() - {"load"} if self.shape["is_required"] else set()
 
     def renamed(self, account, name, *, is_declared):
@@ -75,4 +83,4 @@ class Release:
             settings["once"] = {"id": account, "per": self.terms.per}
         if account in self.former_names:
             settings["renamed_from"] = self.former_names[account]
-        return settings
+        return {key: value for key, value in settings.items() if not (self.is_plain and key in _DECLARATIONS)}

@@ -12,6 +12,7 @@ from tests.explore.simulate.careless.command_line import CommandLineScenario
 from tests.explore.simulate.careless.named_periods import NamedPeriods
 from tests.explore.simulate.careless.plans import HOUR_S, PERIOD_HOURS, STEP_S
 from tests.explore.simulate.careless.project import Release, account_of
+from tests.explore.simulate.careless.remedies import Remedy
 from tests.explore.simulate.careless.timetable import Timetable
 from tests.explore.simulate.careless.worker import SLOW_S
 from tests.explore.simulate.operations.scenario import NAMESPACE
@@ -68,7 +69,10 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
         await asyncio.sleep((resumes - self._now()).total_seconds() + 1.2 * period_s + 72 * HOUR_S + 600)
 
     async def _deploy(self, release, *, prunes=True):
-        outcome = await self._apply(release.tables(), prunes=prunes)
+        if release.is_plain:
+            release, outcome = await self._apply_as_advised(release)
+        else:
+            outcome = await self._apply(release.tables(), prunes=prunes)
         if outcome.succeeded:
             is_same_work = all(
                 (each.names, each.version) == (release.names, release.version) for each in self._releases[-1:]
@@ -79,6 +83,27 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
                 await self.do_resume(catches_up=False)
         return outcome.succeeded
 
+    async def _apply_as_advised(self, release):
+        """Apply without options, and follow each refusal's advice. Return the last release, and its outcome."""
+        remedy = first = Remedy(release)
+        outcome = await self._apply(release.tables(), prunes=False)
+        while not outcome.succeeded:
+            advised = remedy.advised_by(str(outcome.error), self._former_names(release))
+            if advised == remedy:
+                self.report(f"a refusal names no fix that is left to try: {outcome.error}")
+                return release, outcome
+            remedy = advised
+            self.oracle.counts["remedies"] += 1
+            outcome = await self._apply(remedy.release.tables(), prunes=remedy.prunes)
+        if remedy != first and not (again := await self._apply(remedy.release.tables(), prunes=False)).succeeded:
+            self.report(f"a deployment is refused again after its remedy: {again.error}")
+        return remedy.release, outcome
+
+    def _former_names(self, release):
+        """Return the deployed name of each account that a release renames."""
+        deployed = self._releases[-1].names if self._releases else {}
+        return {account: name for account, name in deployed.items() if name != release.names[account]}
+
     def _name_of(self, account):
         names = self._releases[-1].names
         return f"{NAMESPACE}/{names.get(account, names['payment'])}"
@@ -86,6 +111,8 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
     async def do_define(self, times, per, shape):
         self._first_per = per
         release = Release.first(shape, Terms(Timetable(**times), None if shape["adopts_later"] else per))
+        if release.is_plain:
+            self.source_options = ()
         self.oracle.guarded, self.oracle.required = release.guarded, release.required
         assert await self._deploy(release)
 
@@ -209,6 +236,11 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
     async def do_backfill(self, account, hours, includes_skipped):
         options = ["--include-skipped"] * includes_skipped
         await self._command("backfill", self._name_of(account), *self._last_hours(hours), *options)
+
+    async def do_paste(self):
+        if self._releases[-1].is_plain:  # without `once`, nothing keeps a manual run from repeating a period
+            self._advice = {line: None for line in self._advice if not line.startswith("trigger")}
+        await super().do_paste()
 
     async def do_read_advice(self):
         await self._command("runs", "--outstanding")
