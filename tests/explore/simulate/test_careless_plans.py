@@ -191,6 +191,12 @@ def test_a_day_that_a_plain_apply_leaves_out_is_outstanding(edit):
     assert counts["omitted periods: outstanding"] == 2
 
 
+@pytest.mark.parametrize("edit", [{"hour": 5}, {"start_in_hours": 12}])
+def test_so_is_a_day_that_a_pruned_chain_leaves_out_when_it_returns(edit):
+    counts = counts_of(daily((7, "prune"), (7, "edit", edit), traits=["is_plain", "has_receipt"]))
+    assert counts["omitted periods: outstanding"] == 2
+
+
 @pytest.mark.parametrize(("resumes_at", "outstanding"), [(8, 2), (12, 0)])
 def test_a_pause_excuses_that_day_only_if_it_covers_the_former_time(resumes_at, outstanding):
     steps = (7, "pause", "payment"), (7, "edit", {"hour": 5}), (resumes_at, "resume", False)

@@ -48,7 +48,7 @@ async def test_only_the_days_of_a_removal_have_its_caution(removal):
 async def test_a_revival_names_the_required_day_that_its_new_time_leaves_out(removal, hour, required, warns):
     site = await removed_at_seven(removal, daily(9, required=required))
     warnings = await deploy(site, 8 * HOUR, daily(hour, required=required))
-    expected = f"required work is left out: it no longer runs at {site.at(9 * HOUR)}"
+    expected = f"it no longer runs at {site.at(9 * HOUR)}"
     assert [expected in each for each in warnings] == [True] * warns
 
 
@@ -56,4 +56,4 @@ async def test_a_revival_names_the_day_that_a_required_dependant_loses():
     receipt = schedule("receipt", after="payout")
     site = await removed_at_seven("prune", daily(9, required=False), receipt)
     (warning,) = await deploy(site, 8 * HOUR, daily(6, required=False), receipt)
-    assert warning.startswith("demo/payout: required work is left out")
+    assert warning.startswith("demo/payout: no run is left for")

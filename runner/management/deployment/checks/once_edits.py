@@ -178,8 +178,19 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
 
 
 def _is_required(context: Context, spec: ScheduleSpec) -> bool:
-    row = context.plan.live_row(spec)
-    return row is not None and (spec.is_required or has_required_dependant(context.commit, row))
+    row = context.plan.rows.get(spec.full_name)
+    if row is None:
+        return False
+    if spec.is_required or has_required_dependant(context.commit, row):
+        return True
+    # A removed schedule has no stored dependants. Only a dependant can be part of a cycle.
+    waiting = [] if row.deleted_ms is None or isinstance(spec.trigger, After) else [spec]
+    while waiting:
+        dependants = context.declared_dependants.get(waiting.pop().full_name, ())
+        if any(each.is_required for each in dependants):
+            return True
+        waiting += dependants
+    return False
 
 
 def _read_former(context: Context, row: Schedule) -> Former:

@@ -55,7 +55,7 @@ def with_unrecorded_gaps(findings: Sequence[Finding], commit: Commit) -> set[str
 def _is_unrecorded_gap(finding: Finding) -> bool:
     if finding.code in _GAPS and finding.recorded is not None:
         return not finding.recorded.required_times
-    return finding.code is Code.UNSHIFTED_AND_EXCLUDED
+    return finding.code in {Code.UNSHIFTED_AND_EXCLUDED, Code.REVIVAL_GAP}
 
 
 def check_omissions(edit: OnceEdit, reported: Sequence[Finding], commit: Commit) -> OmissionReview:

@@ -81,6 +81,7 @@ class Retiming:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
         is_required: it records its own gaps, and is required or leads to required work.
+        defers_gaps: it is paused, so a gap is recorded only at its former time, unless the pause lasts until then.
         is_critical: it or a dependant is required, or is not idempotent.
         is_only_delayed: its times stay, but it has a later `start`.
         dated_last: `last` with its UTC offset; None if its zone is unknown.
@@ -108,6 +109,7 @@ class Retiming:
     upstream_change: _UpstreamChange | None = None
     manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
     keeps_root: bool = False
+    defers_gaps: bool = False
 
     def scheduled_now_ms(self, head: Head) -> int:
         """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
@@ -171,6 +173,8 @@ def read_retiming(
     is_critical = is_required or any(each.is_required or is_not_idempotent(each, commit.version) for each, _ in chain)
     manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
+    # Under `once` and `shift`, other checks keep a pause from excusing a gap.
+    is_plain = shifted is None and not spec.once and not isinstance(spec.trigger, After)
     return Retiming(
         spec,
         row,
@@ -182,6 +186,7 @@ def read_retiming(
         is_required,
         is_critical,
         is_only_delayed,
+        defers_gaps=is_plain and not row.enabled and commit.has(Feature.SETTLED_REPEATS),
         dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
         dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
         guards_undeclared=commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT),
@@ -472,7 +477,8 @@ def _caution_of_surplus(
 
 def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> schedule_ops.Finding:
     left_out_ms = found.missed_ms[0] if isinstance(found, Gap) and found.is_certain else None
-    required_times = found.missed_ms if isinstance(found, Gap) and retiming.is_required else ()
+    is_recorded = retiming.is_required and not retiming.defers_gaps
+    required_times = found.missed_ms if isinstance(found, Gap) and is_recorded else ()
     return schedule_ops.Finding(
         caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET
     )

@@ -85,6 +85,8 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
 
     async def _apply_as_advised(self, release):
         """Apply without options, and follow each refusal's advice. Return the last release, and its outcome."""
+        if self._is_paused:  # an apply may omit a paused schedule, so no refusal would ask whether it was renamed
+            release = replace(release, former_names=self._former_names(release))
         remedy = first = Remedy(release)
         outcome = await self._apply(release.tables(), prunes=False)
         while not outcome.succeeded:
