@@ -126,7 +126,9 @@ def test_a_follower_backs_up_every_acknowledged_change_until_it_is_retired(tmp_p
         follower = next(name for name in cluster.voters if name != owner)
         config, into = only(cluster, follower), str(tmp_path / "backups")
         for n in range(5):
-            cluster.apply(f'[[schedule]]\nnamespace = "a"\nname = "s{n}"\nevery = "365d"\ncommand.argv = ["true"]\n')
+            cluster.apply(
+                f'[[schedule]]\nnamespace = "a"\nname = "s{n}"\nevery = "365d"\ncommand.argv = ["true", "{n}"]\n'
+            )
             taken = cluster.json("backup", "--into", into, config=config)
             (summary,) = cluster.json("backup", "verify", taken["file"])
             assert (summary["voter"], summary["schedules"]) == (follower, [f"a/s{i}" for i in range(n + 1)])
