@@ -304,9 +304,7 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
     """Run the checks of `once` and of omitted periods, which depend on what the others have found about the same schedule."""
     context = report.context
     with_gaps = once_omissions.with_unrecorded_gaps(report.findings, context.commit)
-    if context.commit.has(Feature.SETTLED_REPEATS):  # no other check compares the `start` of a schedule that returns
-        returning = (context.declared[name] for name in context.created if name in context.plan.rows)
-        with_gaps |= {spec.qualified_name for spec in returning if not spec.once}
+    with_gaps |= once_omissions.with_unchecked_gaps(context, report.findings)
     specs = [
         spec
         for spec in context.op.schedules

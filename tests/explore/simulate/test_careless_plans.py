@@ -197,6 +197,11 @@ def test_so_is_a_day_that_a_pruned_chain_leaves_out_when_it_returns(edit):
     assert counts["omitted periods: outstanding"] == 2
 
 
+def test_a_day_that_regained_its_occurrence_is_outstanding_again_after_a_rollback():
+    steps = (7, "edit", {"start_in_hours": 4}), (12, "edit", {"hour": 17}), (13, "roll_back")
+    assert counts_of(daily(*steps, traits=["is_plain"]))["omitted periods: outstanding"] >= 1
+
+
 @pytest.mark.parametrize(("resumes_at", "outstanding"), [(8, 2), (12, 0)])
 def test_a_pause_excuses_that_day_only_if_it_covers_the_former_time(resumes_at, outstanding):
     steps = (7, "pause", "payment"), (7, "edit", {"hour": 5}), (resumes_at, "resume", False)

@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import local_date
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
+from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.planning.moves import place
 from fencepost.runner.planning.replanning import replan
@@ -50,6 +51,25 @@ def with_unrecorded_gaps(findings: Sequence[Finding], commit: Commit) -> set[str
         return set()
     current = (each for each in findings if each.recorded is None or each.recorded.holds_at(commit.now_ms))
     return {each.schedule for each in current if _is_unrecorded_gap(each)}
+
+
+def with_unchecked_gaps(context: Context, findings: Sequence[Finding]) -> set[str]:
+    """Return the schedules without `once` whose gaps the checks of a retiming can miss.
+
+    Those are the schedules that return, and those whose `start` has passed but may still remove this period's time.
+    """
+    if not context.commit.has(Feature.SETTLED_REPEATS):
+        return set()
+    with_known_gaps = {each.schedule for each in findings if each.code in _GAPS}
+    found = set()
+    for spec in context.op.schedules:
+        row = context.plan.rows.get(spec.full_name)
+        if row is None or spec.once or spec.qualified_name in with_known_gaps:
+            continue
+        has_started = spec.start_ms is not None and spec.start_ms <= context.commit.now_ms
+        if row.deleted_ms is not None or (has_started and not context.is_unchanged(spec)):
+            found.add(spec.qualified_name)
+    return found
 
 
 def _is_unrecorded_gap(finding: Finding) -> bool:
