@@ -208,6 +208,11 @@ def test_a_pause_excuses_that_day_only_if_it_covers_the_former_time(resumes_at, 
     assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["omitted periods: outstanding"] == outstanding
 
 
+def test_neither_does_the_pause_of_a_dependant_that_ends_before_the_former_time():
+    steps = (7, "pause", "receipt"), (7, "edit", {"hour": 5}), (8, "resume", False)
+    assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["omitted periods: outstanding"] == 2
+
+
 @pytest.mark.parametrize("module", [bank, timetable])
 def test_the_bank_imports_no_product_code(module):
     nodes = ast.walk(ast.parse(Path(module.__file__).read_text()))

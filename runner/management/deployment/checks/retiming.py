@@ -81,7 +81,7 @@ class Retiming:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
         is_required: it records its own gaps, and is required or leads to required work.
-        defers_gaps: it is paused, so a gap is recorded only at its former time, unless the pause lasts until then.
+        defers_gaps: it or a dependant is paused, so a gap is recorded at its former time, when that may have ended.
         is_critical: it or a dependant is required, or is not idempotent.
         is_only_delayed: its times stay, but it has a later `start`.
         dated_last: `last` with its UTC offset; None if its zone is unknown.
@@ -169,10 +169,11 @@ def read_retiming(
         spec.is_required or has_required_dependant(commit, row)
     )
     guarded = read_guarded_work(commit, spec, row, plan, declared)
-    chain = chain_after_apply(commit, spec, row, plan, declared)
+    chain = list(chain_after_apply(commit, spec, row, plan, declared))
     is_critical = is_required or any(each.is_required or is_not_idempotent(each, commit.version) for each, _ in chain)
     manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
+    has_pause = any(not stored.enabled for _, stored in chain)
     # Under `once` and `shift`, other checks keep a pause from excusing a gap.
     is_plain = shifted is None and not spec.once and not isinstance(spec.trigger, After)
     return Retiming(
@@ -186,7 +187,7 @@ def read_retiming(
         is_required,
         is_critical,
         is_only_delayed,
-        defers_gaps=is_plain and not row.enabled and commit.has(Feature.SETTLED_REPEATS),
+        defers_gaps=is_plain and has_pause and commit.has(Feature.SETTLED_REPEATS),
         dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
         dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
         guards_undeclared=commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT),

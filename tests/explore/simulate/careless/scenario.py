@@ -34,7 +34,7 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
 
     async def _set_up(self):
         await super()._set_up()
-        self._is_paused = self._was_paused = False
+        self._is_paused = self._was_paused = self._has_deleted = False
         self._releases, self._numbers = [], count(2)
 
     async def _act(self, kind, *args):
@@ -78,6 +78,7 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
                 (each.names, each.version) == (release.names, release.version) for each in self._releases[-1:]
             )
             self._releases.append(release)
+            self._has_deleted = False
             self.oracle.deployed(release.terms, release.names, outcome.warnings, is_same_work=is_same_work)
             if self._was_paused and not self._is_paused:  # a schedule that was pruned in a pause returns paused
                 await self.do_resume(catches_up=False)
@@ -85,7 +86,8 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
 
     async def _apply_as_advised(self, release):
         """Apply without options, and follow each refusal's advice. Return the last release, and its outcome."""
-        if self._is_paused:  # an apply may omit a paused schedule, so no refusal would ask whether it was renamed
+        # An apply may omit a paused or deleted schedule, so no refusal would ask whether it was renamed.
+        if self._is_paused or self._has_deleted:
             release = replace(release, former_names=self._former_names(release))
         remedy = first = Remedy(release)
         outcome = await self._apply(release.tables(), prunes=False)
@@ -164,6 +166,7 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
 
     def _deleted(self, account, rows):
         """Tell the bank of a deletion, given the runs from before it."""
+        self._has_deleted = True
         self.oracle.deleted(account, self._waiting(account, rows))
 
     def _waiting(self, account, rows):
