@@ -54,6 +54,7 @@ class PaydayScenario(CommandLineScenario):
         await super()._set_up()
         self._terms, self._timeout, self._numbers = None, "5d", count(2)
         self._is_paused = False
+        self._stored = None  # what the cluster's definition has of the file
 
     async def _act(self, kind, *args):
         if self._terms is not None or kind == "define":  # a shrunk plan may lack its first step
@@ -111,11 +112,12 @@ class PaydayScenario(CommandLineScenario):
     async def _deploy(self, terms, names, *, former_names=()):
         calendar = f'[[calendar]]\nname = "bank"\ndates = {json.dumps([*sorted(terms.holidays), LAST_HOLIDAY])}\n'
         undo = self.oracle.deploying()
-        overdue = self.oracle.deployed(terms)
+        stored = terms, names[PAYROLL], self._timeout
+        overdue = [] if stored == self._stored else self.oracle.deployed(terms)
         is_retried = self.cluster.loses_reply
         outcome = await self._apply(self._tables(terms, names, former_names), preamble=calendar)
         if outcome.succeeded:
-            self._terms, self._names = terms, names
+            self._terms, self._names, self._stored = terms, names, stored
         else:
             undo()
         if outcome.succeeded and not is_retried:  # a retry no longer sees what the first try replaced
@@ -171,6 +173,7 @@ class PaydayScenario(CommandLineScenario):
         """Apply a file without the payroll, and then the right one."""
         if (await self._apply([])).succeeded:
             self.oracle.removed()
+            self._stored = None
             await asyncio.sleep(10)
             assert await self._deploy(self._terms, self._names)
 
@@ -212,11 +215,13 @@ class PaydayScenario(CommandLineScenario):
         since_s = self.cluster.now_s()
         await self._let_jobs_finish()
         image, backup = self.cluster.log.db.serialize(), self.oracle.back_up()
+        stored = self._stored
         if edit is not None:
             await self.do_edit(edit)
         await self._sleep_to_hour(hours, since_s)
         await self._let_jobs_finish()
         self.oracle.restored(backup)
+        self._stored = stored
         await self._restore(image, freeze=True)
         await self._deploy(self._terms, self._names)
         assert (await self._command("unfreeze")).succeeded
