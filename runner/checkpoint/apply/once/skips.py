@@ -12,9 +12,10 @@ from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms, offset_of_left_out_s
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED, UNKNOWN_TIMES, coverage_of
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED, RETIMED, UNKNOWN_TIMES, coverage_of
 from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord
 from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
@@ -123,10 +124,18 @@ def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period:
         return False
     if skip.reason != RETIMED and skip.first_ms <= min(_retimed_ms(commit, schedule), _declared_ms(schedule)):
         return False  # it may be one of several, as of a daily job that has become monthly
+    if skip.reason == RESTORED and commit.has(Feature.ONCE_ACROSS_EDITS) and _has_occurrence(commit, schedule, period):
+        return False  # it may be the former time of an omitted period, whose date is that of the former zone
     if (offset_s := offset_of_left_out_s(commit, schedule, skip)) is not None:
         return period.includes(local_date(skip.first_ms, offset_s))
     stamp = holders.new_stamp(commit, schedule, skip.first_ms)
     return stamp is not None and not stamp.is_guess and period.includes(stamp.day)
+
+
+def _has_occurrence(commit: Commit, schedule: Schedule, period: Dates) -> bool:
+    once = schedule.spec.once
+    records = holders.holding_of(commit, schedule.spec.namespace, once, period.first).records if once else ()
+    return any(each.is_scheduled and each.run_id is not None for each in records)
 
 
 def _judge(commit: Commit, run: Run) -> None:
