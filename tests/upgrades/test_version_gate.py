@@ -8,9 +8,10 @@ from msgspec import UNSET, Meta, UnsetType, defstruct
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.versions import SINCE
+from fencepost.runner.checkpoint.ops.versions import REASONS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.checkpoint.tables.schema_upgrade import RETIRED_INDEXES
+from fencepost.runner.schedule_spec import Missed
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.formats import describe_sql, describe_structs, recorded_name
 
@@ -73,6 +74,9 @@ def test_commands_still_decode_and_what_a_running_voter_lacks_is_gated(release):
         recorded_name(key) if isinstance(key, type) else f"{recorded_name(key[0])}.{key[1]}"
         for key, feature in SINCE.items()
         if FORMATS[release]["version"] < feature.since <= ops.VERSION
+    }
+    gated |= {
+        repr(why) for why in REASONS_SINCE if required_version(Missed(0, 0, 1, why)) > FORMATS[release]["version"]
     }
     violations = command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)
     if FORMATS[release]["version"] < ops.LOWEST_RUNNING_VERSION:  # its voters are never sent a command

@@ -5,11 +5,12 @@ from typing import Final
 
 from msgspec import UNSET, Struct
 
+from fencepost.models.shift import PARTLY_PAUSED
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Origin, Pruning, Review, Trigger
-from fencepost.runner.schedule_spec import Moves, Omission, ScheduleSpec, ServedPeriod
+from fencepost.runner.schedule_spec import Missed, Moves, Omission, ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
@@ -30,6 +31,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Apply, "required_defaults"): Feature.REQUIRED_BY_DEFAULT,
 }
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
+REASONS_SINCE: Final[Mapping[str, Feature]] = {PARTLY_PAUSED: Feature.PARTLY_PAUSED}
+"""Likewise for the reasons that a plan can give for a skip."""
 
 
 def required_version(value: object) -> int:
@@ -40,6 +43,8 @@ def required_version(value: object) -> int:
         if kind is TaskTarget:
             del fields["args"]  # plain JSON, which is slow to walk for every job of a held cluster
         features = (SINCE.get(kind), *(SINCE.get((kind, name)) for name, each in fields.items() if each is not UNSET))
+        if isinstance(value, Missed):
+            features += (REASONS_SINCE.get(value.reason),)
         own = (feature.since for feature in features if feature is not None)
         return max((LOWEST_RUNNING_VERSION, *own, *map(required_version, fields.values())))
     if isinstance(value, tuple | list | dict):

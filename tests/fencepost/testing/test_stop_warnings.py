@@ -43,6 +43,6 @@ def test_put_schedule_refuses_a_copy_and_logs_it_if_forced(client, caplog):
     client.put_schedule("shop/old", task="pay", cron="@daily")
     with pytest.raises(fencepost.Conflict, match=r"renamed_from.*force=True") as refused:
         client.put_schedule("shop/new", task="pay", cron="@daily")
-    assert (refused.value.code, len(client.schedules())) == ("possible_duplicate", 1)
+    assert (refused.value.code, len([*client.schedules()])) == ("possible_duplicate", 1)
     client.put_schedule("shop/new", task="pay", cron="@daily", force=True)
     assert "shop/new: has the same work and times as shop/old" in caplog.text

@@ -42,5 +42,6 @@ def test_a_retiming_searches_each_calendar_a_few_times(days, tmp_path, monkeypat
     search = timing.occurrences
     monkeypatch.setattr(timing, "occurrences", lambda *args: started.append(args) or search(*args))
     searches._known_of.cache_clear()
-    assert site.send(hourly("tick", cron=f"7 8 {days}", idempotent=False, required=True))["cautions"]
+    applied = site.send(hourly("tick", cron=f"7 8 {days}", idempotent=False, required=True))
+    assert any("skip" in note for note in applied["definition_notes"])
     assert 2 <= len(started) <= 14
