@@ -12,9 +12,10 @@ from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Span, times_within
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
+from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
 from fencepost.runner.checkpoint.states.once import Holding
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import period_records
+from fencepost.runner.checkpoint.tables import period_records, queries
 from fencepost.runner.local_dates import period_dates
 from fencepost.runner.management.deployment.checks.once_chains import calendar_after_apply
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
@@ -78,7 +79,7 @@ def _runs_again(
         return False
     from_ms = finding.recorded.from_ms if finding.recorded else 0
     own = [each for each in served if each.schedule == finding.schedule and each.from_ms <= from_ms]
-    periods = own[-1].periods if own else ()
+    periods = own[-1].periods if own and not _follows_skipped_repeat(context, spec, caution) else ()
     span = _span_of(caution)
     times_ms = times_within(calendar.timing, span)
     for at_ms in (span.start_ms,) if times_ms is None else times_ms:
@@ -88,6 +89,16 @@ def _runs_again(
         if not (_is_held(context, spec, day) or all(_is_held(context, each, day) for each in payments)):
             return True
     return False
+
+
+def _follows_skipped_repeat(context: Context, spec: ScheduleSpec, repeat: Caution) -> bool:
+    """Return whether the last occurrence was itself skipped as a repeat.
+
+    The period's run then came earlier, perhaps before the served period of a new zone, which takes it for missed.
+    """
+    row, at_ms = context.plan.rows.get(spec.full_name), parse_utc_ms(repeat.old_time or "")
+    record = None if row is None or at_ms is None else queries.run_or_skip_at(context.db, row.schedule_id, at_ms)
+    return record is not None and record.reason == EARLIER_DEFINITION
 
 
 def _span_of(repeat: Caution) -> Span:
