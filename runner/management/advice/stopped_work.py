@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.pauses import unexcused
 from fencepost.runner.planning.replanning import replan_removal
-from fencepost.runner.schedule_spec import MAX_MOVE_MS
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, Manual, ScheduleSpec
 
 NOTED_OPS: Final = (SetEnabled, Delete, RewindClock)
 MAX_NOTES: Final = 100
@@ -121,13 +121,17 @@ def _notes_on_stop(db: sqlite3.Connection, full_names: Iterable[tuple[str, str]]
         seen.add(full_name)
         namespace, name = full_name
         row = queries.schedule_named(db, namespace, name)
-        if row is not None and row.spec.is_required and not row.spec.shadow:
+        if row is not None and _has_required_occurrences(row.spec):
             stopped.append(row.spec.qualified_name)
         waiting += [(namespace, each) for each in queries.dependants_of(db, namespace, name)]
     if not stopped:
         return []
     names = ", ".join(sorted(stopped)) if len(stopped) <= MAX_NOTES else abbreviate(sorted(stopped))
     return [f"this stops required work, whose further occurrences will not be outstanding: {names}"]
+
+
+def _has_required_occurrences(spec: ScheduleSpec) -> bool:
+    return spec.is_required and not spec.shadow and not isinstance(spec.trigger, Manual)
 
 
 def _note_on_large_stop(required_names: list[str]) -> str:
