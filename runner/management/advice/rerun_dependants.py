@@ -8,7 +8,6 @@ from fencepost.models.runs import DependantForm
 from fencepost.runner.checkpoint.apply.expired import expired_history
 from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.apply.new_runs.dependants import read_records
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import dependency
 from fencepost.runner.checkpoint.states.dependency import Decision, Records, Upstream
@@ -45,8 +44,7 @@ def pruned_dependants(commit: Commit, name: FullName, upstream: Upstream) -> Ite
         if verdict is None or verdict.has_predecessor or dependant.spec.shadow:
             continue
         if decision.creates_run:
-            may_be_pruned = verdict.record is None and not commit.has(Feature.AWAITED_UPSTREAMS)
-            is_doubted = may_be_pruned and is_pruned_by_next_sweep(commit, dependant, upstream.at_ms)
+            is_doubted = verdict.record is None and is_pruned_by_next_sweep(commit, dependant, upstream.at_ms)
         else:
             is_doubted = verdict.reason == PRUNED and dependency.is_followed(dependant, upstream, commit.version)
         if is_doubted:
@@ -54,7 +52,7 @@ def pruned_dependants(commit: Commit, name: FullName, upstream: Upstream) -> Ite
 
 
 def is_pruned_by_next_sweep(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
-    """Like `is_pruned`, but allow for a sweep that is due. It may come before the upstream run has finished."""
+    """Like `is_pruned`, but allow for a sweep that is due. It may be committed before the backfill is."""
     if is_pruned(schedule, at_ms):
         return True
     if at_ms > commit.now_ms - schedule.spec.retention_s * 1_000:

@@ -226,7 +226,8 @@ def test_retention_does_not_hold_back_the_dependant_of_a_period_that_was_left_ou
     output = site.follow(warning, "backfill")
     site.prune(40.1)
     site.drain()
-    assert "may not run" not in output
+    # A sweep that is due could have been committed before the backfill.
+    assert ("may not run" in output) == (not is_pruned_first)
     assert site.launched["tick"] == [23, 30]
 
 
