@@ -122,7 +122,7 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.PERIOD_WITHDRAWN: "{schedule}: {at} is no longer outstanding, because its period now runs at {due}",
     Code.SETTLED_REPEAT: (
         "{schedule}: {payers} will skip {times}, because that period already has its run. {next};"
-        " if you want a further run, use `fencepost trigger {first_payer}`"
+        " if you want that work done again, use `fencepost trigger`"
     ),
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
     Code.NEWLY_EXCLUDED: "{schedule}: its new exclusions skip occurrences on {dates}",

@@ -47,7 +47,7 @@ def test_moving_a_plain_daily_schedule_to_a_later_time_needs_nobody(site):
     site.advance(6, 10, work=True)
     output = site.deploy(file=[plain(18)], options="--strict")
     assert f"note: demo/tick: it will skip {at(18)}" in output
-    assert f"The next run is at {at(42)}; if you want a further run, use `fencepost trigger demo/tick`" in output
+    assert f"The next run is at {at(42)}; if you want that work done again, use `fencepost trigger`" in output
     site.advance(18, work=True)
     assert (outstanding(site), paid_until(site, 42)) == ([], [6, 42])
 

@@ -153,7 +153,6 @@ def _as_note(finding: Finding, retiming: Retiming, payers: Sequence[Payer], serv
         "payers": "it" if payers[0].name == finding.schedule else _name_all(payers),
         "times": first if first == last else f"{first} to {last}",
         "next": _describe_next_run(retiming.new, times_ms[-1]),
-        "first_payer": payers[0].name,
     }
     return Finding(Code.SETTLED_REPEAT, finding.schedule, facts, recorded=recorded)
 

@@ -20,7 +20,6 @@ from tests.support.item_commands import unmarked_command_of
 LAST_HOLIDAY = "2030-12-25"
 """Keeps the calendar from being empty, or from running out."""
 _PRINTED_BACKFILL = re.compile(r"fencepost backfill demo/payroll\S* --from (\S+)")
-_FURTHER_RUN = re.compile(r"if you want a further run, use `fencepost ([^`]+)`")
 _CAUTION = re.compile(r"may already be done|may have done this work")
 
 
@@ -142,8 +141,6 @@ class PaydayScenario(CommandLineScenario):
         if backfill is not None and any("predate" in each for each in outcome.warnings):
             self.oracle.warned_of_creation(backfill)
         text = "\n".join((*outcome.output, str(outcome.error)))
-        for line in _FURTHER_RUN.findall(text):  # this operator wants none
-            self._advice.pop(line, None)
         for printed in _PRINTED_BACKFILL.finditer(text):
             # A caution precedes its command, on the same line or the one before.
             preceding = "\n".join(text[: printed.start()].split("\n")[-2:])
