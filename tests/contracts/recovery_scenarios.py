@@ -143,6 +143,20 @@ async def cautions():
     return at
 
 
+async def skipped_repeat() -> Rig:
+    """Move a file's payment to later in a day that it has paid, with other work, so that the skip is outstanding."""
+    site, deploy = ScheduleDriver(), "POST /v1/apply?source=file"
+    sources = [{"kind": "file", "name": "payments.toml"}]
+    async with serving(site.owner) as at:
+        body = {"schedules": [hourly("pay", cron="0 1 * * *")], "sources": sources}
+        await at.ask(200, deploy, body, key=site.key())
+        site.advance(1, 2, work=True)
+        body = {"schedules": [hourly("pay", "transfer", cron="0 3 * * *")], "sources": sources}
+        await at.ask(200, deploy, body, key=site.key())
+        await at.ask(200, "GET /v1/schedules")
+    return at
+
+
 async def outdated_rerun() -> Rig:
     """Rerun runs whose schedule has since been edited and has a dependant, and end a pause of that dependant."""
     site, report = ScheduleDriver(), {"namespace": "demo", "name": "report"}
