@@ -34,6 +34,7 @@ from tests.explore.simulate.simulate import REGRESSIONS
 from tests.support.failures import FAILURES
 
 PARTS = 500
+ADD_ONCE = Action(0, "add_once")
 
 # Changes that are not in the table of actions, by the reason.
 NOT_PAIRED = {
@@ -110,6 +111,7 @@ TAKES_EFFECT_AFTER = {
     "rerun all --state Quiesced": ("attested, but complete",),
     **dict.fromkeys(("resolve --done", "resolve all --not-needed"), ("failed",)),
     "resolve a range": ("running", "clock accept"),
+    "resolve --period": ("due later today", ADD_ONCE),
     "paste as printed": ("succeeded", Action(0, "outage", (400,))),
     "resolve --undo": ("failed", "resolve --done"),
     **dict.fromkeys(("resolve as printed", "run as printed"), ("cancelling", "toggle required", "trigger")),
@@ -229,6 +231,14 @@ def test_the_table_has_every_route_command_and_method_that_changes_state(monkeyp
 def test_fixed_pair(case, interface):
     result = run(pair_plan(*case, interface=interface))
     assert not result.violations, "\n".join(result.transcript)
+
+
+@pytest.mark.parametrize("interface", INTERFACES)
+def test_a_resolved_period_gets_no_run(interface):
+    steps = ADD_ONCE, "resolve --period", Action(0, "wait", (10,)), "backfill", "trigger"
+    result = run(pair_plan("due later today", *steps, interface=interface))
+    assert not result.violations, "\n".join(result.transcript)
+    assert [each.work for each in result.oracle.launches()] == ["job:order-1"]
 
 
 @pytest.mark.parametrize("case", VERSION_4_DEFECTS, ids="; ".join)

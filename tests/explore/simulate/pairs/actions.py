@@ -201,6 +201,11 @@ class Operator:
         self.project.idempotent = idempotent
         await self.apply()
 
+    async def add_once(self):
+        """Limit a daily schedule to one run a day."""
+        self.project.policies = self.project.policies | {"once": {"id": SCHEDULE, "per": "day"}}
+        await self.apply()
+
     async def toggle_required(self):
         latest = self.project.latest
         await self._deploy(replace(latest, required=() if latest.required else (SCHEDULE, DEPENDANT)))
@@ -515,6 +520,9 @@ class Operator:
     async def resolve_range(self, decision):
         await self.resolver.resolve_range(decision, *self._span()[1::2])
 
+    async def resolve_today(self):
+        await self.resolver.resolve_day("done", datetime.fromtimestamp(self._cluster.now_s(), UTC).date())
+
     async def undo_resolutions(self):
         await self.resolve("undo")
         await self.resolve_range("undo")
@@ -607,6 +615,8 @@ class Operator:
 
 AFTER_RESTORE = {"attest --restored": Operator.attest_restored, "rerun --restored": Operator.rerun_restored}
 """These do nothing in most plans, so they are not drawn; they end each plan of the bank that has a restore."""
+UNDER_ONCE = {"resolve --period": Operator.resolve_today}
+"""These are refused unless the schedule has `once`, so they are not drawn. Careless plans combine them with edits."""
 ACTIONS = {
     "apply": Operator.apply,
     "edit": Operator.edit,
@@ -656,6 +666,7 @@ ACTIONS = {
     "resolve --done": partial(Operator.resolve, decision="done"),
     "resolve all --not-needed": Operator.resolve_all,
     "resolve a range": partial(Operator.resolve_range, decision="done"),
+    **UNDER_ONCE,
     "resolve --undo": Operator.undo_resolutions,
     "resolve as printed": Operator.resolve_as_printed,
     "run as printed": Operator.run_as_printed,

@@ -3,7 +3,7 @@
 from random import Random
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
-from tests.explore.simulate.pairs.actions import ACTIONS, AFTER_RESTORE
+from tests.explore.simulate.pairs.actions import ACTIONS, AFTER_RESTORE, UNDER_ONCE
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE
 from tests.explore.simulate.pairs.timetable import DAY_S
 from tests.explore.simulate.plan import Action, Plan
@@ -182,7 +182,7 @@ def _draw_required(seed, random):
 
 def _draw_steps(random, themes, events):
     theme = random.choice(themes)  # related actions must meet more often than chance allows
-    drawn = [each for each in ACTIONS if each not in AFTER_RESTORE]
+    drawn = [each for each in ACTIONS if each not in AFTER_RESTORE | UNDER_ONCE]
     favoured = random.sample([each for each in drawn if each.startswith(theme)], 8)
     for _ in range(random.randint(3, 10)):
         yield "operator", random.choice(favoured if random.random() < 0.8 else drawn)

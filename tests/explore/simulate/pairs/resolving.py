@@ -72,6 +72,18 @@ class Resolver:
             for each in interfaces.as_json(outcome.value)["changed"] if outcome.succeeded else ():
                 self._record_range(name, each["from"], each["to"], decision, before)
 
+    async def resolve_day(self, decision, day):
+        """Resolve a period of the schedule's `once`. Its time zone must be UTC."""
+        schedule, period = f"{NAMESPACE}/{self._oracle.intent.name}", day.isoformat()
+        words = [schedule, "--period", period]
+        outcome, before = await self._resolve(words, decision, "resolve_period", schedule, period=period)
+        if not outcome.succeeded:
+            return
+        self._record_range(SCHEDULE, f"{period}T00:00:00Z", f"{period}T23:59:59Z", decision, before)
+        for each in interfaces.as_json(outcome.value)["changed"]:
+            if (work := f"{SCHEDULE} {each['from']}") in before.runs:
+                self._record_run(work, decision)
+
     async def resolve_as_printed(self, limit=MAX_PRINTED):
         """Run the printed `resolve` of each outstanding item, and return whether none is left that has one."""
         for _ in range(limit):

@@ -207,6 +207,9 @@ class PairScenario(Deployment):
     async def do_add_dependant(self):
         await self._operate(Operator.add_dependant)
 
+    async def do_add_once(self):
+        await self._operate(Operator.add_once)
+
     async def do_declare(self, idempotent):
         await self._operate(partial(Operator.declare, idempotent=idempotent))
 
