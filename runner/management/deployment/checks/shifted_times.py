@@ -36,7 +36,10 @@ _MAX_COMING: Final = 62
 
 def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Finding]:
     row = context.continued_row(spec)
-    if not (spec.shift or (row is not None and row.is_shifted)) or spec.shadow or context.is_unchanged(spec):
+    if not (spec.shift or (row is not None and row.is_shifted)) or spec.shadow:
+        return
+    # The owner replans a rename too. After a restore, that can release occurrences that were waiting for earlier ones.
+    if context.is_unchanged(spec) and context.plan.rows[spec.full_name].spec.name == spec.name:
         return
     commit = context.commit
     before = Moves() if row is None else row.move_state
@@ -50,13 +53,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
         skipped_ms = (skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED)
         found += ((Code.SHIFTED_BY_RETIMING, at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
-        if moves.unmoved_until_ms > before.unmoved_until_ms:
-            lost_until_ms = 0 if spec.is_delivery else moves.lost_until_ms
-            for code, at_ms, due_ms in _not_shifted(timing, row, moves, commit.now_ms):
-                if at_ms in moves.carried or (row is not None and _has_run_or_is_stranded(context, row, at_ms)):
-                    continue
-                is_lost = commit.now_ms < at_ms <= lost_until_ms
-                found.append((Code.SHIFTED_INTO_LOST_HISTORY if is_lost else code, at_ms, due_ms))
+        found += _find_unmoved(context, spec, timing, moves)
         if spec.shift:
             after_ms = max(commit.now_ms, replanned.watermark_ms, moves.calendar_from_ms)
             found += ((Code.SHIFTED_TOO_FAR, at_ms, at_ms) for at_ms in _without_business_day(timing, moves, after_ms))
@@ -66,6 +63,25 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             others = len(times_ms) - count if count == _MAX_NAMED else 0
             at = format_timestamp(at_ms) + (f" (and {others} more)" if others else "")
             yield Finding(code, spec.qualified_name, {"at": at, "due": format_timestamp(due_ms)})
+
+
+def _find_unmoved(
+    context: Context, spec: ScheduleSpec, timing: Timing, moves: Moves
+) -> Iterator[tuple[Code, int, int]]:
+    """Yield the occurrences that a new `shift` does not move, and the unmoved ones that an edit places in lost history."""
+    row, now_ms = context.continued_row(spec), context.commit.now_ms
+    before = Moves() if row is None else row.move_state
+    is_shift_new = moves.unmoved_until_ms > before.unmoved_until_ms
+    lost_until_ms = 0 if spec.is_delivery else moves.lost_until_ms
+    if not (is_shift_new or lost_until_ms > before.lost_until_ms):
+        return
+    for code, at_ms, due_ms in _not_shifted(timing, row, moves, now_ms):
+        if at_ms in moves.carried or (row is not None and _has_run_or_is_stranded(context, row, at_ms)):
+            continue
+        if now_ms < at_ms <= lost_until_ms:
+            yield Code.SHIFTED_INTO_LOST_HISTORY, at_ms, due_ms
+        elif is_shift_new:
+            yield code, at_ms, due_ms
 
 
 def _moved_in_pause(context: Context, row: Schedule | None, spec: ScheduleSpec, replanned: Replanned) -> set[int]:

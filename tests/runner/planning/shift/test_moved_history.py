@@ -270,6 +270,20 @@ async def test_a_new_shift_does_not_promise_a_payday_that_it_places_in_lost_hist
     assert "2026-02-25T09:00:00Z may have run before the cluster was restored" in warning
 
 
+async def test_a_rename_after_a_restore_warns_of_the_waiting_paydays_that_it_skips():
+    payroll = await Payroll.declared(None, since="01-19 00:00", cron="0 9 * * mon-fri")
+    payroll.live_until("01-22 00:00")
+    await payroll.edit(shift={"to": "previous", "days": 3})  # later paydays wait for the 26th, which does not move
+    payroll.live_until("01-22 12:00")
+    payroll.restore_at(payroll.back_up(), "01-23 06:00")
+    payroll.live_until("01-23 12:00")
+    warnings = "\n".join((await payroll.edit(name="wages", renamed_from="tick"))["warnings"])
+    payroll.live_until("01-27")
+    assert payroll.outstanding("wages") == {"01-26": "restored", "01-27": "restored", "01-28": "missed_window"}
+    for day in ("01-26", "01-27", "01-28"):
+        assert f"the occurrence of 2026-{day}T09:00:00Z" in warnings
+
+
 async def test_a_payday_that_a_new_shift_places_in_lost_history_is_outstanding_after_a_pause():
     payroll = await Payroll.declared(None, since="02-01")
     payroll.restore_at(payroll.back_up(), "02-24 09:20")
