@@ -18,6 +18,7 @@ from fencepost.models.common import ActionForm, Launch
 from fencepost.models.conditions import plain_reason
 from fencepost.models.once import PERIOD_OMITTED, UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
+from fencepost.models.periods import period_label
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import Outcome
 from fencepost.models.resolve_commands import format_resolve
@@ -38,6 +39,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     UNKNOWN_TIMES,
     is_reproducible,
 )
+from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, outstanding, queries, surplus
@@ -166,16 +168,21 @@ def describe(
         _without_advice(schedule, record),
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
-        guidance=_sentences(_note_shift(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
+        guidance=_sentences(_note_time(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
         action=action or UNSET,
     )
     command = resolve_command(db, record, "not_needed" if form.is_surplus else "done")
     return replace(form, resolve_command=command).with_note(advice.doubt.caution)
 
 
-def _note_shift(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
-    """Give the shifted time. Without it, a payment that is overdue can seem to have days to spare."""
+def _note_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
+    """Give the named period or the shifted time.
+
+    Without them, a person checks the effects of the wrong period, or an overdue payment seems to have days to spare.
+    """
     if isinstance(record, Run):
+        if (stamp := stamp_of(record)) is not None and stamp.named_ms is not None:
+            return f"It was triggered for {period_label(stamp.once.per, stamp.period.first)}."
         shifted = shifted_to(record)
         return f"It was shifted to {shifted}." if shifted else None
     # A skip stores no shifted time, so this is the one that a backfill would have.

@@ -24,7 +24,7 @@ from fencepost.models.params import ParamValue
 from fencepost.models.periods import period_argument, period_label
 from fencepost.runner.calendar import next_run, occurrences
 from fencepost.runner.calendar.timestamps import parse_utc_ms
-from fencepost.runner.checkpoint.apply.once import holders
+from fencepost.runner.checkpoint.apply.once import holders, local_days
 from fencepost.runner.checkpoint.apply.once.failures import is_work_of_period
 from fencepost.runner.checkpoint.apply.retry_now import check_retry_now
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -104,7 +104,7 @@ class TriggerPeriod:
         if isinstance(record, SkipRange):
             return self.date_of_time(record.first_ms)
         offset_s = run_offset_s(self.commit.tables, self.commit.cache.schedule_of(record), record)
-        return local_date(outstanding.key_of(record).at_ms, offset_s or 0)
+        return local_date(local_days.due_ms(record), offset_s or 0)
 
     def calendar_time_ms(self) -> int | None:
         """Return the trigger's time in the period; None if it has none, or that is excluded."""

@@ -134,6 +134,26 @@ def test_outstanding_work_of_another_period_does_not_refuse_it():
     assert (shop.done["pay"], len(shop.outstanding())) == ([1], 1)
 
 
+def test_a_failed_payment_of_the_next_period_is_reported_under_that_period():
+    shop = OnceShop(**MONTHLY)
+    shop.failing.add("pay")
+    trigger(shop, "2021-04")
+    assert "It was triggered for 2021-04." in shop.cli("runs --outstanding")
+    refusal = shop.refused("trigger shop/pay --period 2021-04")
+    assert "the work of 2021-04 is outstanding" in refusal
+    assert shop.paste(refusal) == ["rerun"]
+    assert (shop.paid_until(MAY), shop.outstanding()) == ([MARCH, APRIL, MAY], [])
+
+
+def test_a_failed_early_payment_keeps_its_period_once_that_has_begun():
+    shop = OnceShop(**MONTHLY)
+    shop.go_to(MARCH, 12)
+    shop.failing.add("pay")
+    trigger(shop, "2021-04")
+    shop.go_to(APRIL - 5, 12)
+    assert "the work of 2021-04 is outstanding" in shop.refused()
+
+
 def test_the_advised_force_names_the_same_period():
     shop = OnceShop(**MONTHLY)
     trigger(shop, "2021-04", "--param dry_run=true")
