@@ -103,9 +103,10 @@ def _regular(timing: Timing) -> Timing:
 
 
 def _beside_occurrences(omission: Omission, new: Timing) -> Omission:
-    """Move a former time by a second if the new calendar has it too, under another date. Each time has only one run."""
+    """Move a former time by a second, within its local date, if the new calendar has it too. A time has only one run."""
     found = next_run(new, omission.at_ms - 1)
     if found is None or found.at_ms != omission.at_ms:
         return omission
-    earlier = replace(omission, at_ms=omission.at_ms - 1000)
-    return earlier if dates_of(earlier) == dates_of(omission) else replace(omission, at_ms=omission.at_ms + 1000)
+    earlier_ms, utc_offset_s = omission.at_ms - 1000, omission.utc_offset_s
+    keeps_date = local_date(earlier_ms, utc_offset_s) == local_date(omission.at_ms, utc_offset_s)
+    return replace(omission, at_ms=earlier_ms if keeps_date else omission.at_ms + 1000)

@@ -6,7 +6,10 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.fencepost.commands.test_once_edits import payment
 from tests.fencepost.commands.test_retimed_chains import ON_BUSINESS_DAYS, Office, entry, payslips
+from tests.support.bank import Bank
+from tests.support.occurrences import hour_of
 
 EITHER = pytest.mark.parametrize("once", [{}, {"once": {"id": "payroll", "per": "month"}}], ids=["plain", "once"])
 OMITTED = [("payroll", "period_omitted")]
@@ -50,6 +53,17 @@ def test_a_shift_that_comes_after_its_shifted_time_makes_the_month_outstanding(o
     run_first_item(office)
     office.live_until(5, 31)
     assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+def test_a_payday_at_midnight_keeps_its_date_when_the_shift_comes_too_late(tmp_path):
+    bank = Bank(tmp_path)
+    monthly = payment("0 0 25 * *", {"id": "payroll", "per": "month"})  # 25 January 2026 is a Sunday
+    bank.deploy(file=[monthly])
+    bank.run_until("01-23T12:00")
+    bank.deploy(file=[monthly | ON_BUSINESS_DAYS])
+    bank.advance(hour_of("2026-01-26T00:00Z"))
+    bank.paste(bank.alert())
+    assert (bank.run_until("02-26T12:00"), bank.outstanding()) == (["01-25", "02-25"], [])
 
 
 @EITHER
