@@ -11,9 +11,11 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.common import UNCHECKED, ActionForm
 from fencepost.models.definitions import ApplyBody, Caution, PreviewForm
 from fencepost.models.jobs import BASE64_NOT_DECODED
 from fencepost.models.queries import ApplyQuery
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.idempotency import lost_result_reason
 from fencepost.runner.checkpoint.apply.schedules import ApplyPlan
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -22,7 +24,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.once_evidence import once_decides
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget
+from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_occurrences
 from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.management.api.apply_request import with_source
 from fencepost.runner.management.api.dry_run import dry_run
@@ -160,9 +164,20 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
     )
 
 
+def _offer(commit: Commit, action: ActionForm) -> ActionForm:
+    """Offer a warning's command. The warning suspects a run at the former time, which `once` can rule out."""
+    if action.caution != UNCHECKED or action.force or action.schedule is None:
+        return offer(commit, action)
+    schedule = queries.schedule_named(commit.tables, *action.schedule.split("/", 1))
+    first_ms, last_ms = parse_utc_ms(action.first or ""), parse_utc_ms(action.last or "")
+    if schedule is not None and first_ms and last_ms and once_decides(commit.tables, schedule, commit.version):
+        action = action.with_reasons(caution_reasons_of_occurrences(commit.tables, schedule, first_ms, last_ms).reasons)
+    return offer(commit, action)
+
+
 def _advise(report: Report | None, commit: Commit, result: Mapping[str, Any]) -> dict[str, object]:
     """Return the fields of the response that the state machine's result lacks."""
-    offer_now = partial(offer, commit)
+    offer_now = partial(_offer, commit)
     # The result lacks the cautions of a large apply's earlier steps.
     found = [] if report is None else report.cautions(omit_recorded=True)
     cautions = list(dict.fromkeys([*found, *convert(result.get("cautions", ()), list[Caution])]))

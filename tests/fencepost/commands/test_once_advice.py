@@ -273,6 +273,16 @@ def test_a_monthly_payment_under_a_daily_once_keeps_its_caution():
     assert [item["may_have_run"] for item in items(shop)] == [True]
 
 
+@pytest.mark.parametrize(("per", "is_suspected"), [("month", False), ("day", True)])
+def test_the_warning_of_an_earlier_day_suspects_a_run_only_if_once_cannot_tell(tmp_path, per, is_suspected):
+    bank = Bank(tmp_path)
+    bank.start_with([payment("0 9 20 * *", per)], "02-10T12:00")
+    printed = bank.deploy(file=[payment("0 9 5 * *", per)], options=PLAIN)
+    assert ("may already be done" in printed) == is_suspected
+    bank.paste(printed)
+    assert (bank.run_until("03-06T12:00"), bank.outstanding()) == (["01-20", "02-05", "03-05"], [])
+
+
 def shifted_into_the_past():
     shop = OnceShop(cron="0 15 25 * *", **SHIFTED)
     shop.go_to(APRIL + 23, 12)
