@@ -183,7 +183,8 @@ class MemoryVoter:
         with self.lock:
             owned, now_ms = self._runner.owned, self.clock.now_ms
             assert owned is not None, "the only voter stays the owner"
-            fire_ms = owned.fire_times.earliest_ms
+            # A frozen owner plans nothing, and would postpone a due schedule again in every turn.
+            fire_ms = None if queries.head(self._node.db).frozen else owned.fire_times.earliest_ms
             if fire_ms is not None and fire_ms <= now_ms:  # the owner has postponed it
                 fire_ms = now_ms + round(TIMING.pulse_s * 1000)
             deadline_ms = next_deadline_ms(self._node.db, now_ms)

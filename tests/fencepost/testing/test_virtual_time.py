@@ -12,6 +12,7 @@ from contextlib import contextmanager, nullcontext
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Annotated
+from unittest.mock import Mock
 
 import pydantic
 import pytest
@@ -20,6 +21,7 @@ import fencepost
 from fencepost import call
 from fencepost.client.application import task_arguments
 from fencepost.testing import AsyncClient, Client, Webhook, clients
+from tests.support.once_shop import OnceShop
 from tests.support.processes import ENVIRON, ROOT
 
 START = datetime(2021, 3, 27, tzinfo=UTC)
@@ -419,3 +421,14 @@ def test_it_needs_no_linux_module_process_socket_or_file():
     argv = [sys.executable, "-W", "error", "-c", ISOLATED]
     done = subprocess.run(argv, cwd=ROOT, env=ENVIRON, capture_output=True, text=True, check=False)
     assert (done.stdout, done.stderr) == ("Succeeded\n", "")
+
+
+def test_a_frozen_cluster_does_not_step_through_each_second_that_a_schedule_is_overdue(monkeypatch):
+    shop = OnceShop()
+    shop.cli("freeze")
+    voter = shop.client._worker.voter
+    monkeypatch.setattr(voter, "next_event_ms", Mock(wraps=voter.next_event_ms))
+    assert shop.paid_until(0) == []
+    assert voter.next_event_ms.call_count < 100
+    shop.cli("unfreeze")
+    assert shop.paid_until(1)[-1] == 1
