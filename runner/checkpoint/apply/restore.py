@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.apply.freeze import current_rollback, set_froze
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import follow_skips
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
+from fencepost.runner.checkpoint.apply.once.permit import skip_if_another_launched
 from fencepost.runner.checkpoint.apply.once.recording import record_lost_dependants
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
@@ -89,6 +90,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     lost_moves.on_restore(commit)
     for schedule_id in jobs.due(db, now_ms):
         create_run_if_due(commit, schedule_id)
+    _skip_repeats(commit)
     states: Counter[str] = Counter()
     for (run_id,) in commit.tables.execute(_OPEN).fetchall():
         found = run_with_history(commit, run_id)
@@ -121,3 +123,17 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     cache.finish_command(commit.head)
     cache.flush()
     return dict(sorted(states.items()))
+
+
+def _skip_repeats(commit: Commit) -> None:
+    """Skip the runs that `once` has kept from launching since the backup too.
+
+    An Unknown run counts as having had a permit, so `once` would not check its rerun.
+    """
+    if not commit.has(Feature.SETTLED_FAILURES):
+        return
+    for (run_id,) in commit.tables.execute(_OPEN).fetchall():
+        run = commit.cache.run(run_id)
+        assert run is not None, "it was listed a moment ago"
+        if run.state in {RunState.PENDING, RunState.ACTIVE}:
+            skip_if_another_launched(commit, run)

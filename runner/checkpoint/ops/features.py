@@ -207,7 +207,10 @@ class Feature(Enum):
     NAMED_PERIODS = 12
     """Under `once`, a trigger or a resolution can name its period, which may be the next one."""
     SETTLED_FAILURES = 12
-    """Under `once`, a success with the current definition resolves its period's earlier failures as done."""
+    """Under `once`, a success with the current definition resolves its period's earlier failures as done.
+
+    A restore skips a waiting run whose period another has launched for, because no later success would settle it.
+    """
     ONCE_DECIDES_RETIMED = 12
     """Under `once`, a time that a retiming left out needs no forced backfill, unless its period is held."""
     ONCE_ACROSS_EDITS = 12

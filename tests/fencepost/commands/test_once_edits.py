@@ -534,3 +534,27 @@ def test_an_early_run_settles_its_day_of_an_outage_under_shift(bank):
     bank.paste("`fencepost trigger demo/tick`")
     bank.advance(hour_of("2026-01-08T03:00Z"))
     assert sorted(at[:5] for at, _ in outstanding(bank)) == days(3, 4, 5, 6, 7)
+
+
+@pytest.mark.parametrize("is_finished", [True, False])
+def test_a_restore_skips_the_run_that_waited_behind_its_periods_holder(bank, is_finished):
+    begin(bank, "01-10T12:00", payment("0 9 25 * *", MONTHLY, overlap="queue_all") | {"idempotent": True})
+    for _ in range(2):
+        bank.cli("trigger demo/tick")
+    attempt = bank.start()
+    if is_finished:
+        bank.finish(attempt)
+    bank.restore(hour_of("2026-01-10T13:00Z"))
+    waited, holder = sorted(json.loads(bank.cli("runs --json")), key=lambda each: each["run_id"] == attempt[0])
+    assert (waited["state"], holder["state"]) == ("Skipped", "Succeeded" if is_finished else "Unknown")
+    assert bank.run_until("01-26T12:00") == ["01-10"]
+    assert waited["run_id"] not in bank.cli("runs --outstanding")
+    assert "its period of `once` is held" in bank.cli(f"rerun {waited['run_id']} --force")
+
+
+def test_a_restore_leaves_both_waiting_runs_of_a_free_period_unknown(bank):
+    begin(bank, "01-10T12:00", payment("0 9 25 * *", MONTHLY, overlap="queue_all"))
+    for _ in range(2):
+        bank.cli("trigger demo/tick")
+    bank.restore(hour_of("2026-01-10T13:00Z"))
+    assert [each["state"] for each in json.loads(bank.cli("runs --json"))] == ["Unknown", "Unknown"]

@@ -35,6 +35,15 @@ def skip_if_blocked(commit: Commit, run: Run) -> bool:
     return True
 
 
+def skip_if_another_launched(commit: Commit, run: Run) -> None:
+    """Skip a waiting run now, if its permit is sure to. Any other hold may still be undone."""
+    stamp = current_stamp(commit, run)
+    if stamp is None or stamp.is_guess:
+        return
+    if any(each.role == "launched" for each in holding_for(commit, run.namespace, stamp).without(run).holders):
+        skip_if_blocked(commit, run)
+
+
 def _uncounted(commit: Commit, run: Run, stamp: Stamp) -> Run:
     """Take an occurrence off the count for `max_runs`, as if it had been skipped when it was planned."""
     schedule = commit.cache.schedule_of(run)
