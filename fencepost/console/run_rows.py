@@ -219,7 +219,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
 
 
 def _period_notes(run: AnyRun) -> list[str]:
-    return ["another run has the same work"] if is_answered_by_holder(run) else []
+    return ["another run or a resolution stands for it"] if is_answered_by_holder(run) else []
 
 
 def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:

@@ -297,7 +297,7 @@ def _list_cautions(run: ShowForm, *, in_group: bool) -> list[str]:
 
 def _describe_settled(run: ShowForm) -> str:
     if not run.resolution and is_answered_by_holder(run):
-        return "another run has the same work in that period, so no answer is needed."
+        return "another run or a resolution stands for it in that period, so no answer is needed."
     return f"already {run.resolution.summary}." if run.resolution else f"run again meanwhile, and now {run.state}."
 
 
