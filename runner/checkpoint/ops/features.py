@@ -209,7 +209,8 @@ class Feature(Enum):
     SETTLED_FAILURES = 12
     """Under `once`, a success with the current definition resolves its period's earlier failures as done.
 
-    A restore skips a waiting run whose period another has launched for, because no later success would settle it.
+    A skip that waits for a failed holder is settled by that run's success, also with a corrected definition.
+    A restore skips a waiting run if another has launched for its period, because no later success would settle it.
     """
     ONCE_DECIDES_RETIMED = 12
     """Under `once`, a time that a retiming left out needs no forced backfill, unless its period is held."""

@@ -1,5 +1,6 @@
 """`trigger --period` and `resolve --period`. Each test judges by the local dates that were paid."""
 
+import re
 from datetime import UTC, datetime
 
 import pytest
@@ -152,6 +153,23 @@ def test_a_failed_early_payment_keeps_its_period_once_that_has_begun():
     trigger(shop, "2021-04")
     shop.go_to(APRIL - 5, 12)
     assert "the work of 2021-04 is outstanding" in shop.refused()
+
+
+@pytest.mark.parametrize("fails_again", [False, True])
+def test_the_corrected_rerun_of_an_early_payment_settles_the_occurrence_that_passed_meanwhile(fails_again):
+    shop = OnceShop(**MONTHLY)
+    shop.add_dependant()
+    shop.failing.add("pay")
+    trigger(shop, "2021-04")
+    shop.go_to(APRIL, 12)
+    shop.edit(args={"account": "corrected"})
+    for fails in [True] * fails_again + [False]:
+        shop.failing = {"pay"} if fails else set()
+        shop.cli(re.search(r"rerun \S+ (--current )?--as-of \w+", shop.cli("runs --outstanding"))[0])
+        shop.client.advance("1m")
+    assert shop.outstanding() == [("report", "upstream_settled")]
+    shop.paste(shop.cli("runs --outstanding"))
+    assert shop.paid_until(MAY) == shop.paid_until(MAY, "report") == [MARCH, APRIL, MAY]
 
 
 def test_the_advised_force_names_the_same_period():

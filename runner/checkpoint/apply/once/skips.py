@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED, RETIMED, UNKNOWN_TIMES, coverage_of
-from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord
+from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord, Stamp
 from fencepost.runner.checkpoint.tables import coverage, period_records
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
@@ -146,9 +146,8 @@ def _judge(commit: Commit, run: Run) -> None:
     holding = holders.holding_for(commit, run.namespace, stamp).without(run)
     if stamp.verdict is None and _is_second_occurrence(commit, run, holding):
         stamp = replace(stamp, is_second=True)
-    judgement = holding.judge_skip(
-        holders.work_of_run(commit, run, stamp), (stamp.created_under or stamp.once).per, stamp.day
-    )
+    work = _work_of_skip(commit, run, stamp, holding)
+    judgement = holding.judge_skip(work, (stamp.created_under or stamp.once).per, stamp.day)
     has_succeeded = judgement.success is not None
     # Released rules decide about a run that was skipped for another reason, until its work has succeeded or its period is
     # resolved. If that resolution is removed, the run is judged once more.
@@ -169,6 +168,16 @@ def _judge(commit: Commit, run: Run) -> None:
         commit.mark_changed(f"run:{run.run_id}")
     if "settled" in {stamp.verdict, judgement.verdict}:
         commit.settled_skips.append(marked)
+
+
+def _work_of_skip(commit: Commit, run: Run, stamp: Stamp, holding: Holding) -> str | None:
+    """Return the work that a holder must match. A skip that waits for its holder follows that run's correction."""
+    work = holders.work_of_run(commit, run, stamp)
+    if work is None or stamp.held_by is None or stamp.verdict not in {"waiting", "covered"}:
+        return work
+    if not commit.has(Feature.SETTLED_FAILURES):
+        return work
+    return next((each.work for each in holding.holders if each.run_id == stamp.held_by), work)
 
 
 def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:
