@@ -299,6 +299,7 @@ def test_a_watched_file_is_refused_like_a_pruning_apply_but_deletes_nothing(site
         follower.apply_if_changed()
         site.advance(hour, work=True)
     site.follow(lines[-1], "delete")
+    follower.apply_if_changed()  # this poll plans the retry, and the next one makes it
     follower.apply_if_changed()
     site.advance(3, work=True)
     assert site.launched == {"old": [1], "gone": [1, 2], "new": [3], "unrelated": [1, 2, 3]}
