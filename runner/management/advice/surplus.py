@@ -44,7 +44,9 @@ def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRang
     is_shown = any(surplus.is_shown_by_records(db, queries.head(db), schedule, each) for each in periods)
     if not any(signs):
         return _SAME_WORK if is_shown else f"{_NO_RECORD} {_SAME_WORK_IF_DONE}"
-    advice = _forced_backfill(Commit.read_only(db, 0, version), schedule, skip).advise("If it is, run")
+    advice = _forced_backfill(Commit.read_only(db, 0, version), schedule, skip).advise(
+        "If that payment is still due, run"
+    )
     question = "Is it a separate payment?"
     if not is_shown:
         question = f"{_NO_RECORD} Is it that period's only payment, or a separate payment?"

@@ -23,7 +23,7 @@ _LEFT_RUNNING: Final = (
     "{schedule}: last applied from {source}, together with schedules of this apply, which leaves it running;"
     " if you removed it, delete each, as with `fencepost delete {first}`"
 )
-_IF_RENAMED: Final = 'if you renamed it, add renamed_from = "{name}"'
+_IF_RENAMED: Final = 'if you renamed {first}, add renamed_from = "{name}"'
 _FORCE_IS_TEMPORARY: Final = "--force alone does not keep the next apply from being refused"
 _SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
@@ -225,7 +225,7 @@ def _describe_revival_gap(finding: Finding, offer: Offer | None) -> str:
 def _describe_other_work(finding: Finding, _: Offer | None) -> str:
     assert finding.action is not None, "the check offers a backfill"
     # The occurrence is not due yet, so there is nothing that a mark could vouch for.
-    advice = finding.action.advise("If it is, set no start, and once it has been skipped run")
+    advice = finding.action.advise("If that payment is still due, set no start, and once it has been skipped run")
     return (
         f"the occurrence of {finding.facts['skipped']} counts as a repeat, but may be other work than the earlier run:"
         f" {finding.facts['targets']}. Is it a separate payment? {advice}"

@@ -45,7 +45,7 @@ def _full_name(entry):
 
 def _with_advised_rename(release, printed):
     found = re.search(rf"/{release.name}: has the same work and times as {NAMESPACE}/([\w-]+)", printed)
-    found = found or re.search(rf'if you renamed it, add renamed_from = "({SCHEDULE}[\w-]*)"', printed)
+    found = found or re.search(rf'if you renamed \S+, add renamed_from = "({SCHEDULE}[\w-]*)"', printed)
     return replace(release, renamed_from=found[1]) if found else release
 
 
