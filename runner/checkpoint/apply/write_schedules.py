@@ -186,10 +186,11 @@ def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:
     """Record as skipped each occurrence of required work that one of these stored edits has left out by a retiming."""
     # Dependants come last, because their upstreams may leave out the same times.
     for edit in sorted(edits, key=lambda each: isinstance(each.spec.trigger, After)):
-        if edit.stored is None:
+        # A new schedule has such times only if it replaces one that did the same work.
+        if edit.stored is None and not commit.has(Feature.SETTLED_REPEATS):
             continue
         for at_ms in edit.required_times:
-            schedule = commit.cache.schedule(edit.stored.schedule_id)
+            schedule = commit.cache.schedule(edit.schedule_id)
             assert schedule is not None, "it was stored a moment ago"
             will_be_planned = at_ms > schedule.watermark_ms
             if not will_be_planned and queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms) is None:

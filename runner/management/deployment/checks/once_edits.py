@@ -56,6 +56,7 @@ class OnceEdit:
         records: by `id`, those of the current periods.
         has_dependants: other schedules run after one of `formers`.
         replaced: the periods that a former `once` still guards.
+        last_days: the local date of the last occurrence of each of `formers`, and of `row` if it returns.
         has_required_gap: another check has found required work that is left out, and that nothing would record.
     """
 
@@ -69,6 +70,7 @@ class OnceEdit:
     restored_ms: int | None
     has_dependants: bool
     replaced: Sequence[Replaced]
+    last_days: Sequence[date]
     has_required_gap: bool
 
     def holding(self, once: Once, day: date) -> Holding:
@@ -161,6 +163,9 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
     onces += [each.once for each in replaced]
     records = {once.id: _current_records(context, spec.namespace, once.id, onces) for once in onces}
     has_dependants = any(commit.cache.dependants(*each.spec.full_name) for each in rows)
+    last_days = [each.last_day for each in formers]
+    if row is not None and row not in rows:
+        last_days.append(_last_day(context, row))
     restored_ms = commit.head.restored_ms
     yield OnceEdit(
         spec,
@@ -173,6 +178,7 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
         restored_ms,
         has_dependants,
         replaced,
+        list(filter(None, last_days)),
         has_required_gap,
     )
 

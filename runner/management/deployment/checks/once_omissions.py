@@ -166,7 +166,7 @@ def _newly_omitted(edit: OnceEdit, former: Former) -> list[OmittedPeriod]:
 
 def _has_had_occurrence(edit: OnceEdit, period: OmittedPeriod) -> bool:
     """Return whether a definition before the old one has served a period."""
-    if any(each.last_day is not None and period.dates.includes(each.last_day) for each in edit.formers):
+    if any(map(period.dates.includes, edit.last_days)):
         return True
     once = edit.spec.once
     if not once and edit.is_done(period.dates.first):

@@ -202,8 +202,10 @@ def _records_own_gaps(commit: Commit, spec: ScheduleSpec, row: Schedule, plan: D
     """Return False for a dependant that inherits the record of a gap from its upstream. Two items would run it twice."""
     if not isinstance(spec.trigger, After):
         return True
-    if not commit.has(Feature.SETTLED_REPEATS) or _upstream_change(spec, plan) is not None:
+    if not commit.has(Feature.SETTLED_REPEATS):
         return False
+    if change := _upstream_change(spec, plan):
+        return change == "replaced"  # it inherits no skip from before it began to follow that schedule
     # The `id` of `once` links a new upstream to the pruned one, whatever their work.
     former = coverage.upstream_of(commit.tables, row) if spec.once else None
     is_new_upstream = queries.schedule_named(commit.tables, spec.namespace, spec.trigger.schedule) is None

@@ -1,0 +1,140 @@
+"""Ordinary edits of a daily schedule that declares nothing, at three times of day. Launches are the oracle.
+
+The job is due at 10:00, and is edited on its second day. The user begins with a plain apply, and follows any refusal.
+"""
+
+import json
+from typing import NamedTuple
+
+import pytest
+
+from tests.support.deployments import Site, advised_keys, hourly
+
+DAY = 24
+EDIT_HOURS = (7, 13, 20)
+PRUNE = "--prune --yes"
+UNRELATED = hourly("yearly", cron="0 0 1 6 *")
+
+
+def job(hour=10, name="pay", program="pay", **settings):
+    return hourly(name, program, **{"cron": f"0 {hour} * * *"} | settings)
+
+
+class Edit(NamedTuple):
+    """The schedules after an edit.
+
+    Attributes:
+        remedy: the advice to follow, if a plain apply is refused.
+        pages: the reason of the one outstanding item, by the hour of the edit.
+    """
+
+    schedules: list[dict]
+    remedy: str | None = None
+    pages: dict[int, str] | None = None
+
+
+LEFT_OUT = {7: "retimed"}
+"""The new time has passed and the old one has not, so today has no run."""
+
+EDITS = {
+    "later": Edit([job(16)]),
+    "earlier": Edit([job(4)], pages=LEFT_OUT),
+    "other command": Edit([job(program="fixed")]),
+    # Only a person can tell whether the new command's run is a separate payment.
+    "other command, later": Edit([job(16, program="fixed")], pages={13: "earlier_definition"}),
+    "timeout, later": Edit([job(16, command={"argv": ["pay"], "timeout": "1h"})]),
+    "western zone": Edit([job(timezone="America/New_York")]),
+    "eastern zone": Edit([job(timezone="Asia/Tokyo")], pages=LEFT_OUT),
+    "interval": Edit([hourly("pay", every="1d")], pages={7: "period_omitted"}),
+    "upstream": Edit([job(16, "load", "load"), hourly("pay", after="load")]),
+    "rename": Edit([job(name="new")], "renamed_from"),
+    "rename, other command": Edit([job(name="new", program="fixed")], "renamed_from"),
+    "rename by pruning": Edit([job(name="new")], "--prune"),
+    "rename by pruning, later": Edit([job(16, "new")], "--prune"),
+    "rename by pruning, earlier": Edit([job(4, "new")], "--prune", LEFT_OUT),
+    "namespace, later": Edit([job(16, "billing/pay")], "--prune"),
+    "namespace, earlier": Edit([job(4, "billing/pay")], "--prune", LEFT_OUT),
+}
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def begin(site, schedules, hour):
+    site.deploy(file=[*schedules, UNRELATED], options="")
+    site.advance(*(each for each in (10, DAY + 10) if each < DAY + hour), DAY + hour, work=True)
+
+
+def deploy(site, edit):
+    """Deploy an edit and then repeat that deployment, which must be accepted. Return what the first one printed."""
+    file, options = [*edit.schedules, UNRELATED], ""
+    if edit.remedy:
+        refusal = site.deploy(file=file, options="", status=1)
+        assert edit.remedy in refusal
+        if edit.remedy == "--prune":
+            options = PRUNE
+        else:
+            file[0] = file[0] | advised_keys(refusal)
+    printed = site.deploy(file=file, options=options)
+    assert "warnings" not in site.deploy(file=file, options="")
+    return printed
+
+
+def finish_third_day(site, hour):
+    site.advance(*range(DAY + hour + 1, 3 * DAY), work=True)
+
+
+def payments_per_day(site):
+    days = [hour // DAY for name, hours in site.launched.items() if name != "load" for hour in hours]
+    return [days.count(day) for day in range(3)]
+
+
+def outstanding(site):
+    return [row["reason"] for row in json.loads(site.cli("runs --outstanding --json"))]
+
+
+@pytest.mark.parametrize("hour", EDIT_HOURS)
+@pytest.mark.parametrize("edit", EDITS.values(), ids=EDITS)
+def test_each_day_runs_once_or_is_outstanding(site, edit, hour):
+    begin(site, [job()], hour)
+    printed = deploy(site, edit)
+    finish_third_day(site, hour)
+    page = (edit.pages or {}).get(hour)
+    assert outstanding(site) == ([page] if page else [])
+    assert payments_per_day(site) == [1, 0 if page in {"retimed", "period_omitted"} else 1, 1]
+    assert page is None or "warnings" in printed
+
+
+@pytest.mark.parametrize("is_required", [True, False])
+def test_the_day_that_a_replaced_upstream_leaves_out_is_outstanding_for_its_dependant(site, is_required):
+    begin(site, [job(10, "old", "load", required=is_required), hourly("pay", after="old")], 7)
+    schedules = [job(4, "load", "load", required=is_required), hourly("pay", after="load")]
+    printed = deploy(site, Edit(schedules, "--prune"))
+    finish_third_day(site, 7)
+    assert "not_succeeded" in outstanding(site)
+    site.follow(printed, "backfill")
+    site.drain()
+    assert (site.launched["pay"], outstanding(site)) == ([10, 2 * DAY + 4, DAY + 4], [])
+
+
+def test_a_replacement_records_nothing_at_cluster_version_11(site):
+    site.live.version = site.owner.node.cluster_version = 11
+    begin(site, [job(required=True)], 7)
+    assert "a period is left out" in site.deploy(file=[job(4, "new", required=True), UNRELATED])
+    assert outstanding(site) == []
+
+
+def test_rolling_back_a_replacement_reports_no_gap_on_a_day_that_has_run(site):
+    begin(site, [job()], 13)
+    deploy(site, Edit([job(16, "new")], "--prune"))
+    assert "warnings" not in deploy(site, Edit([job()], "--prune"))
+    finish_third_day(site, 13)
+    assert (payments_per_day(site), outstanding(site)) == ([1, 1, 1], [])
+
+
+def test_the_advice_on_several_omissions_names_the_schedule_that_it_renames(site):
+    site.deploy(file=[job(), UNRELATED])
+    refusal = site.deploy(file=[job(name="new", program="other")], options="", status=1)
+    assert 'if you renamed demo/pay, add renamed_from = "pay"' in refusal
