@@ -1,5 +1,6 @@
 """Twenty deployments with the manual's commands, under running work, judged by the lines that the tasks write."""
 
+import shutil
 from collections import Counter
 from typing import NamedTuple
 
@@ -66,12 +67,12 @@ class History:
     """Deploys releases, and checks the cluster's definitions after each.
 
     Attributes:
-        releases: the current release of each namespace and set.
+        releases: the current release of each namespace and service.
         paused: the production jobs that an operator has paused.
     """
 
     def __init__(self, cluster, folder):
-        self.cluster, self.app = cluster, Application(cluster, folder)
+        self.cluster, self.app, self._folder = cluster, Application(cluster, folder), folder
         self.secrets = {each: self.app.issue(each) for each in ("shop", STAGING)}
         self.releases, self.paused, self.deployments, self._workers = {}, set(), 0, {}
 
@@ -88,11 +89,12 @@ class History:
 
     def deploy(self, release, service="shop", namespace="shop"):
         self.deployments += 1
-        module = f"jobs_{self.deployments}"
+        module = f"jobs_of_{service}"
+        shutil.rmtree(self._folder / "__pycache__", ignore_errors=True)  # an edit within a second could go unnoticed
         lines = ["from work import declare", *(f"declare({name!r}, **{each!r})" for name, each in release.items())]
         self.app.write({f"{module}.py": "\n".join(lines)})
         line = commands(PAGE, "3. Apply the schedules at each release")[0]
-        line = line.replace("jobs", module).replace("shop", service) + ("" if release else f" --namespace {namespace}")
+        line = line.replace("jobs", module) + ("" if release else f" --namespace {namespace}")
         # Billing deploys with the operator's credential, which could delete anything.
         operator = {"FENCEPOST_CONFIG": str(self.cluster.dir / "operator.toml")}
         credential = operator if service == "billing" else {CLIENT: self.secrets[namespace][CLIENT]}

@@ -148,7 +148,7 @@ async def test_a_mismatched_attempt_list_is_rejected_with_the_current_one() -> N
 
 async def test_an_incarnation_that_is_not_lost_is_rejected_with_a_message() -> None:
     owner, _, live = await lost(("tick",))
-    await change(owner, "/v1/apply", {"schedules": [TICK | {"name": "tock"}]}, 5)
+    await change(owner, "/v1/apply", {"schedules": [TICK | {"name": "tock", "command": {"argv": ["tock"]}}]}, 5)
     await trigger_and_admit(owner, live, "tock", 6)
     rows = rows_of(await unknown(owner))
     refused = await change(owner, WHOLE, LOST | {"attempts": rows}, 9, principal=RECOVERY)
