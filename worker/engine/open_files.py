@@ -23,7 +23,11 @@ def flush_open_files() -> None:
 
 @cache
 def flush_at_exit() -> None:
-    """Flush regular files at exit. The frames of a worker's daemon threads keep modules from being finalized."""
+    """Flush regular files at exit, which the interpreter does not guarantee.
+
+    The frames of daemon threads keep modules from being finalized. In a reference cycle, the garbage collector may
+    close a file before its buffer.
+    """
     atexit.register(_flush_regular_files)
 
 

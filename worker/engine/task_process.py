@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from fencepost.worker.engine import forks, process_lock, task_result
+from fencepost.worker.engine.open_files import flush_at_exit
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
 from fencepost.worker.engine.task_hooks import call_async, call_blocking
@@ -94,6 +95,7 @@ def main(folder: str) -> NoReturn:
     """Run the task requested in a folder, write its result there, and exit."""
     IN_TASK_PROCESS.set()
     faulthandler.enable()
+    flush_at_exit()  # registered first, so that it follows the application's exit handlers
     forks.reset_signals_in_children()
     process_lock.hold_for_task(Path(folder))
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
