@@ -3,6 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.owner.retention import RetentionScan, scan_expired
 from fencepost.worker.protocol import Acceptance, Finish
 from tests.fencepost.commands.test_retimed_payments import (
     load,
@@ -141,6 +142,47 @@ def test_a_success_settles_the_skip_if_it_was_still_on_record_at_the_edit(site, 
     assert predicts_page(site, monthly(28, retention="1d")) is is_pruned_first
     site.advance(27 * DAY + 9, work=True)
     assert (site.drain(), outstanding(site)) == ([9], surplus(27 * DAY + 9) * is_pruned_first)
+
+
+def sweep(site, hour):
+    """Prune as the owner does, and return how many runs were deleted."""
+    site.advance(hour)
+    now_ms, retention, deleted = site.clock.now_ms, RetentionScan(60.0), 0
+    retention.record_scan(scan_expired(site.db, "", now_ms, now_ms), 0.0)
+    for op in retention.due_prunes(0.0, now_ms, lambda _: False):
+        deleted += site.live.commit(op).detail["runs"]
+    return deleted
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "settings", "edit_day", "due_day"),
+    [
+        ("1 *", "20 *", {"retention": "7d"}, 14, 19),
+        ("1 1,4,7,10", "1 3,6,9,12", {}, 45, 59),
+        ("1 1", "1 3", {}, 45, 59),
+    ],
+    ids=["monthly", "quarterly", "yearly"],
+)
+def test_retention_keeps_the_run_that_settles_a_move_to_a_later_day(site, old, new, settings, edit_day, due_day):
+    site.send(hourly("tick", cron=f"0 9 {old} *", **settings))
+    site.advance(9, work=True)
+    sweep(site, edit_day * DAY)
+    assert not predicts_page(site, hourly("tick", cron=f"0 9 {new} *", **settings))
+    site.advance(due_day * DAY + 9, work=True)
+    assert (site.drain(), outstanding(site)) == ([9], [])
+
+
+def test_retention_deletes_a_month_only_when_it_has_ended(site):
+    site.send(monthly(1, retention="1m"))
+    site.advance(9, 31 * DAY + 9, work=True)
+    assert [sweep(site, hour) for hour in (40 * DAY, 58 * DAY + 23, 59 * DAY + 1)] == [1, 0, 1]
+
+
+@pytest.mark.parametrize("settings", [{"idempotent": True}, ONCE, {"cron": "0 9 * * thu"}], ids=str)
+def test_other_schedules_keep_no_history_beyond_their_retention(site, settings):
+    site.send(monthly(1, retention="1d", **settings))
+    site.advance(9, work=True)
+    assert sweep(site, 3 * DAY) == 1
 
 
 @pytest.mark.parametrize(("zone", "hour", "is_next_date"), [("Etc/GMT-12", 1, True), ("Etc/GMT-2", 15, False)])
