@@ -160,6 +160,12 @@ def unit_of(trigger: TriggerSpec) -> Unit | None:
     return _unit_of_interval(median_low(gaps_s)) if gaps_s else None
 
 
+def has_several_per_period(trigger: Every) -> bool:
+    """Return whether an interval is shorter than the day or week in which its runs are counted."""
+    days = _WEEK_DAYS if unit_of(trigger) is Unit.WEEK else 1
+    return trigger.interval_s < days * DAY_S
+
+
 def units_of_edit(old: TriggerSpec, new: TriggerSpec) -> list[Unit]:
     """Return the units in which an edit can repeat or leave out a run, shortest first."""
     shorter, longer = sorted(unit_of(trigger) or Unit.YEAR for trigger in (old, new))

@@ -54,6 +54,7 @@ class Code(StrEnum):
     # Repeats and gaps, weighed by their work
     HARMLESS_GAP = auto()
     HARMLESS_REPEAT = auto()
+    UNRECORDED_GAP = auto()
     UNSKIPPED_REPEAT = auto()
 
     # Copies and replacements
@@ -171,6 +172,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     # `checks/stakes.py` gives these to the repeats and gaps above, unless they remain cautions.
     Code.HARMLESS_GAP: _NOTE,
     Code.HARMLESS_REPEAT: _NOTE,
+    Code.UNRECORDED_GAP: _REFUSAL,
     Code.UNSKIPPED_REPEAT: _REFUSAL,
     # Copies and replacements
     Code.ENABLED_COPY: _WARNING,
@@ -248,6 +250,7 @@ class Finding:
         action: the command that makes up for it. It is worded last, because the apply outdates any earlier mark.
         caution: its form in the `cautions` of a response, which a finding of that level must have.
         recorded: its form in the operation, if the state machine is to store it with the result.
+        drops_required_run: it is a gap in required work, and the new calendar has no past time to record for it.
     """
 
     code: Code
@@ -256,6 +259,7 @@ class Finding:
     action: ActionForm | None = None
     caution: Caution | None = None
     recorded: schedule_ops.Finding | None = None
+    drops_required_run: bool = False
 
     @classmethod
     def of_caution(cls, caution: Caution, code: Code | None = None) -> Self:

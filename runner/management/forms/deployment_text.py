@@ -274,7 +274,7 @@ def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
     else:
         change = f"is replaced by one at {caution.new_time}, which belongs to a later period or was due anyway"
     problem = f"a period is left out: the run at {caution.old_time} {change}"
-    return _Wording(problem, "an apply without --strict prints the command that makes up for it", after)
+    return _Wording(problem, "an accepted apply prints the command that makes up for it", after)
 
 
 def _advise_on_gap(caution: Caution, offer: Offer | None) -> str:

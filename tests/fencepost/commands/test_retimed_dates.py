@@ -184,6 +184,41 @@ def test_the_origin_of_other_work_is_not_counted_by_date(bank):
     bank.deploy(file=[daily_from("01-01T22:00", idempotent=True, required=False)], options="--strict")
 
 
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_new_interval_that_drops_a_required_run_is_refused(bank, is_forced):
+    longer = payment(every="7h")
+    message = refusal(bank, payment(every="6h"), "01-01T11:30", longer)
+    assert "to keep that run, apply after 2026-01-01T12:00:00Z" in message
+    if is_forced:
+        bank.paste(bank.deploy(file=[longer], options="--force"))
+    else:
+        bank.run_until("01-01T12:10")
+        bank.deploy(file=[longer], options="--strict")
+    assert (bank.run_until("01-01T23:00"), bank.outstanding()) == (["01-01"] * 3, [])
+
+
+def test_a_new_interval_is_not_refused_if_the_work_is_not_required(bank):
+    edit(bank, payment(every="6h", required=False), "01-01T11:30", payment(every="7h", required=False))
+
+
+def test_a_new_interval_is_not_refused_if_every_day_has_its_run(bank):
+    edit(bank, payment("0 1 * * *"), "01-02T20:00", payment(every="24h"))
+    assert (bank.run_until("01-04T23:00"), bank.outstanding()) == (days(1, 4), [])
+
+
+def test_a_date_that_is_lost_to_the_zone_of_a_new_upstream_is_refused(bank):
+    load = hourly("load", cron="0 5 * * *", timezone=TOKYO, idempotent=True, required=False)
+    files = [load, hourly("tick", "pay", after="load")]
+    bank.deploy(file=[load, payment("0 20 * * *")])
+    bank.advance(20, 24 + 16, work=True)
+    assert "while the old and the new time zone have the same date" in bank.refused(file=files)
+    bank.advance(24 + 20, 48 + 12, work=True)
+    assert "--force" in bank.refused(file=files)
+    bank.paste(bank.deploy(file=files, options="--force"))
+    bank.advance(48 + 20, work=True)
+    assert (len(bank.launched["tick"]), bank.outstanding()) == (4, [])
+
+
 def payroll(cron, *argv, **settings):
     return payment(cron, required=False, retention="7d", command={"argv": ["pay", *argv], **settings})
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
-from fencepost.runner.calendar.periods import unbounded
+from fencepost.runner.calendar.periods import has_several_per_period, unbounded
 from fencepost.runner.calendar.retiming import (
     Dated,
     Gap,
@@ -389,13 +389,26 @@ def _review_commit_between(
         surplus = surplus and replace(surplus, start=max(surplus.start or "", format_timestamp(found.start_ms)))
     if surplus is not None:
         findings.insert(0, schedule_ops.Finding(surplus, from_ms, until_ms))
+    reported = list(map(Finding.to_record, findings))
     gaps = [each for each in (found, _find_delay(retiming, head, now_ms)) if isinstance(each, Gap)]
     if gaps:
         gap = min(gaps, key=lambda each: (not each.is_local, each.dropped_ms))
         # No run is left out once the old calendar has had it.
-        findings.append(_finding_of(retiming, gap, from_ms, until_ms or gap.dropped_ms))
+        finding = Finding.to_record(_finding_of(retiming, gap, from_ms, until_ms or gap.dropped_ms))
+        reported.append(dataclasses.replace(finding, drops_required_run=_drops_required_run(retiming, gap)))
     served = (Served(retiming.spec.qualified_name, from_ms, periods),) if periods else ()
-    return RetimingReview(tuple(map(Finding.to_record, findings)), served)
+    return RetimingReview(tuple(reported), served)
+
+
+def _drops_required_run(retiming: Retiming, gap: Gap) -> bool:
+    """Return whether a gap loses required work that the search for omitted periods can miss."""
+    if not retiming.is_required or not retiming.row.enabled:
+        return False
+    if gap.missed_ms or gap.start_ms is not None or not gap.is_local:
+        return False
+    # That search passes over dependants, and finds only the periods that have no run at all.
+    trigger = retiming.spec.trigger
+    return isinstance(trigger, After) or (isinstance(trigger, Every) and has_several_per_period(trigger))
 
 
 def _is_unskipped(repeat: Repeat, surplus: Caution | None) -> bool:

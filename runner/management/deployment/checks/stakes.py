@@ -11,6 +11,7 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Span, times_within
 from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
 from fencepost.runner.checkpoint.states.once import Holding
@@ -31,7 +32,10 @@ WEIGHED: Final = _REPEATS | _GAPS
 
 
 def weigh(context: Context, finding: Finding, served: Sequence[Served]) -> Finding:
-    """Return a finding as a note if its work tolerates it, or as a refusal if it repeats work that does not."""
+    """Return a finding as a note if its work tolerates it, or as a refusal if it repeats or loses work that does not."""
+    # `once_omissions` has already removed the gaps that it records.
+    if finding.drops_required_run and context.commit.has(Feature.SETTLED_REPEATS):
+        return dataclasses.replace(finding, code=Code.UNRECORDED_GAP)
     chain = _read_chain(context, finding.schedule)
     if finding.code in _GAPS:
         return _as_note(finding, Code.HARMLESS_GAP) if all(map(_tolerates_gap, chain)) else finding
