@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.conditions import plain_reason
-from fencepost.models.once import PERIOD_OMITTED, UPSTREAM_SETTLED
+from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
 from fencepost.models.periods import period_label
 from fencepost.models.reasons import ReasonForm
@@ -58,7 +58,7 @@ from fencepost.runner.management.advice.repeat_evidence import (
     caution_reasons_of_occurrences,
     caution_reasons_of_run,
 )
-from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
+from fencepost.runner.management.advice.rerun_advice import EDITED, describe_later_periods, rerun_action
 from fencepost.runner.management.advice.surplus import advise_on_free_period, advise_on_surplus
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.due_times import due_ms
@@ -237,18 +237,8 @@ def _advise(
     if record.is_delivery:
         return _advise_redelivery(db, record, version)
     advice = _advise_rerun(db, record, is_running, version)
-    return advice._replace(note=_sentences(_describe_later_periods(schedule, record), advice.note))
-
-
-def _describe_later_periods(schedule: Schedule, run: Run) -> str:
-    """Consecutive periods that an edit left out have one item, so whoever closes it must learn of the others."""
-    start_ms = schedule.spec.start_ms
-    if run.reason != PERIOD_OMITTED or start_ms is None or start_ms <= (run.scheduled_for_ms or 0):
-        return ""
-    return (
-        f"It also stands for any later periods before its start, {format_timestamp(start_ms)}."
-        " A rerun does only its own period's work."
-    )
+    later_periods = describe_later_periods(schedule, record)
+    return advice._replace(note=_sentences(later_periods and f"It also stands for {later_periods}.", advice.note))
 
 
 def _advise_on_hold(
@@ -363,7 +353,7 @@ def _advise_override(
     awaits_decision = blocker is not None and is_outstanding(blocker[1])
     if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
         if skip.reason == EARLIER_DEFINITION and (note := advise_on_free_period(db, schedule, skip, version)):
-            return _Advice(note, None, _caution_reasons_for("possibly_launched"))
+            return _Advice(note)
         return _Advice(advise_on_surplus(db, schedule, skip, version), None, _caution_reasons_for("repeats_period"))
     return _Advice(_OVERRIDES, None, doubt)
 

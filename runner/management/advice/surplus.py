@@ -54,7 +54,10 @@ def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRang
 
 
 def advise_on_free_period(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> str | None:
-    """Return the guidance for a skip that `once` knows to be no repeat; None for any other. It needs a caution."""
+    """Return the guidance for a skip that `once` knows to be no repeat; None for any other.
+
+    Its backfill keeps the override, because `once` cannot know whether the job derives its period from the time in UTC.
+    """
     once = schedule.spec.once
     offset_s = occurrence_offset_s(db, schedule, skip.first_ms) if once else None
     if not once or offset_s is None or skip.count > 1:
@@ -71,7 +74,7 @@ def advise_on_free_period(db: sqlite3.Connection, schedule: Schedule, skip: Skip
     return (
         "The change of times made it look like a repeat, but under `once` nothing holds"
         f" {period_label(once.per, dates.first)}. If the job uses its local date, that work has not run."
-        f" To run it: `{_forced_backfill(commit, schedule, skip).command}`."
+        f" To confirm that and run it: `{_forced_backfill(commit, schedule, skip).command}`."
     )
 
 

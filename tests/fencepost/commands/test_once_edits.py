@@ -418,6 +418,8 @@ def test_a_free_day_that_is_skipped_as_a_repeat_is_offered_its_backfill(bank, is
     alert = bank.alert()
     assert "nothing holds 2026-01-03" in alert
     assert "--not-needed" not in alert
+    assert "It may have run" not in alert
+    assert [item["may_have_run"] for item in bank.outstanding()] == [is_triggered]
     assert ("may have done this work" in alert.partition("--force")[0]) == is_triggered
     bank.paste(alert)
     assert (bank.run_until("01-03T18:00"), outstanding(bank)) == (paid + days(3, 4), [])

@@ -34,7 +34,7 @@ def live_until_friday_noon(office):
 
 def run_first_item(office):
     (command, *_) = re.findall(r"fencepost ((?:rerun|backfill) .* --as-of \w+)", office.cli("runs --outstanding"))
-    office.cli(command)
+    return office.cli(command)
 
 
 @EITHER
@@ -111,6 +111,11 @@ def test_the_months_before_a_later_start_make_one_item(office, once):
     assert (office.done["pay"], office.outstanding()) == ([7], OMITTED)
     (row,) = json.loads(office.cli("runs --outstanding --json"))
     assert "before its start, 2027-07-01" in row["outstanding"]["note"]
+    assert "remove `start`, and backfill" in run_first_item(office)
+    office.deploy(payroll(20, **once))
+    office.cli("backfill hr/payroll --from 2027-05-01T00:00:00Z --to 2027-07-31T00:00:00Z")
+    office.live_until(8, 1)
+    assert (sorted(office.done["pay"]), office.outstanding()) == ([4, 5, 6, 7], [])
 
 
 @EITHER

@@ -61,7 +61,11 @@ from fencepost.runner.management.advice.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget, IsStillRunning
 from fencepost.runner.management.advice.repeat_evidence import examine_run
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
-from fencepost.runner.management.advice.rerun_warning import rerun_warnings, unmarked_rerun_warnings
+from fencepost.runner.management.advice.rerun_warning import (
+    omitted_period_warnings,
+    rerun_warnings,
+    unmarked_rerun_warnings,
+)
 from fencepost.runner.management.advice.retry_now import waiting_retry_time, with_retry_time
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.filters import selection_of
@@ -183,7 +187,7 @@ def _rerun_with_warnings(
         review_refusal=lambda _db, refusal, _fleet: with_retry_time(refusal, retry_at),
     )
     warnings = rerun_warnings(commit, op, diagnose)
-    sentences = warnings.sentences()
+    sentences = warnings.sentences() + omitted_period_warnings(commit, op.run_id)
     if not op.mark:
         sentences += unmarked_rerun_warnings(commit, op.run_id, is_retry=is_retry)
     fields = {"warnings": sentences, "dependants": warnings.dependants}
