@@ -163,7 +163,6 @@ def read_retiming(
     times = coverage.recorded_times(commit.tables, row.schedule_id, (0, now_ms), 1 + len(withdrawn_ms), newest=True)
     times.difference_update(withdrawn_ms)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
-    overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
     upstream_change = _upstream_change(spec, plan)
     is_required = _records_own_gaps(commit, spec, row, plan) and (
         spec.is_required or has_required_dependant(commit, row)
@@ -183,10 +182,10 @@ def read_retiming(
         new,
         last,
         guarded,
-        overdue_ms,
-        is_required,
-        is_critical,
-        is_only_delayed,
+        overdue_ms=min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None),
+        is_required=is_required,
+        is_critical=is_critical,
+        is_only_delayed=is_only_delayed,
         defers_gaps=is_plain and has_pause and commit.has(Feature.SETTLED_REPEATS),
         dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
         dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
