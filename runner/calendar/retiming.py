@@ -395,6 +395,9 @@ def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, 
     dropped = next_run(old, now_ms)
     if dropped is None or history.last_ms is None or (new.start_ms or 0) > now_ms:
         return None
+    is_daily = new.trigger.interval_s == DAY_S and _is_only_run_of_its_day(old, dropped.at_ms)
+    if is_daily and period_in(Unit.DAY, next_ms, new.zone) == period_in(Unit.DAY, dropped.at_ms, old.zone):
+        return None  # that day only runs later, so making up for it would run a day twice
     old_period_ms = dropped.at_ms - history.last_ms
     is_postponed_again = next_ms > dropped.at_ms and next_run(old, history.old_since_ms) == dropped
     if is_postponed_again and new.trigger.origin_ms is not UNSET and (following := next_run(old, dropped.at_ms)):
@@ -402,6 +405,11 @@ def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, 
         old_period_ms = min(old_period_ms, following.at_ms - dropped.at_ms)
     period_ms = max(old_period_ms, new.trigger.interval_s * 1000)
     return Gap(dropped.at_ms, next_ms) if next_ms - history.last_ms > LONG_GAP * period_ms else None
+
+
+def _is_only_run_of_its_day(timing: Timing, at_ms: int) -> bool:
+    times = times_within(timing, period_in(Unit.DAY, at_ms, timing.zone).span_in(timing.zone))
+    return times is not None and len(times) == 1
 
 
 def start_after(timing: Timing, at_ms: int) -> int:

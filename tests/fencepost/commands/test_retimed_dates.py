@@ -201,8 +201,10 @@ def test_a_new_interval_is_not_refused_if_the_work_is_not_required(bank):
     edit(bank, payment(every="6h", required=False), "01-01T11:30", payment(every="7h", required=False))
 
 
-def test_a_new_interval_is_not_refused_if_every_day_has_its_run(bank):
-    edit(bank, payment("0 1 * * *"), "01-02T20:00", payment(every="24h"))
+def test_a_new_interval_gets_no_advice_to_repeat_if_every_day_has_its_run(bank):
+    bank.deploy(file=[payment("0 1 * * *")])
+    bank.run_until("01-02T20:00")
+    assert "trigger" not in bank.deploy(file=[payment(every="24h")], options="--strict")
     assert (bank.run_until("01-04T23:00"), bank.outstanding()) == (days(1, 4), [])
 
 
