@@ -243,6 +243,7 @@ def _describe_past_time(finding: Finding, _: Offer | None) -> str:
 _FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
     Code.MISSED_WHILE_PRUNED: _describe_missed,
     Code.MISSED_WHILE_REPLACED: _describe_missed,
+    Code.OMITTED_COPY: _describe_retimed_copy,  # one with the same times has a caution
     Code.PAST_TIME: _describe_past_time,
     Code.PAST_TIME_WHILE_PAUSED: _describe_past_time,
     Code.POSSIBLE_REPLACEMENT: _describe_replacement,

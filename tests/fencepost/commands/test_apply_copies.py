@@ -179,6 +179,29 @@ def test_a_payment_with_a_new_name_and_new_times_gets_a_warning(site, times, fir
     assert payments_at(site, 1) == 1
 
 
+@pytest.mark.parametrize("options", ["", SHOP])
+def test_it_is_refused_if_the_old_name_is_a_paused_schedule_of_the_same_source(site, options):
+    site.deploy(file=[payment("old", cron="0 1 * * *")], options=options)
+    assert payments_at(site, 1) == 1
+    site.cli("disable demo/old")
+    renamed = payment("new", cron="0 2 * * *")
+    message = site.refused(options, file=[renamed])
+    assert "demo/new: has the same work as demo/old" in message
+    assert "has the same work as demo/old" in site.deploy(
+        file=[renamed], options=f"{options} --force --dry-run", status=10
+    )
+    site.deploy(file=[renamed | advised_keys(message)], options=options)
+    site.cli("enable demo/new")
+    assert (site.names(), payments_at(site, 2), payments_at(site, 26)) == ({"new"}, 0, 1)
+
+
+def test_a_paused_schedule_of_another_source_with_other_times_gets_only_that_warning(site):
+    site.deploy(file=[payment("old")], options=OTHER)
+    site.cli("disable demo/old")
+    output = site.deploy(file=[payment("new", cron="0 2 * * *")], options=SHOP)
+    assert "warnings: demo/new: has the same work as demo/old" in output
+
+
 @pytest.mark.parametrize(("settings", "option"), [({}, "--force"), ({"cron": "0 1 * * *"}, "")])
 def test_a_dry_run_advises_the_rename_that_is_still_possible(site, settings, option):
     site.send(payment("old"), source="client")

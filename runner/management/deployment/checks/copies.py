@@ -28,8 +28,9 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
+from fencepost.runner.management.deployment.ownership import own_sources
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, Cron, Every, FullName, ScheduleSpec
+from fencepost.runner.schedule_spec import After, AppliedBy, Cron, Every, FullName, ScheduleSpec
 from fencepost.runner.target_fields import work_of
 
 _MAX_COMPARED: Final = 10
@@ -71,8 +72,11 @@ def check_copies(context: Context) -> Iterator[Finding]:
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
     for copy in finder.find(context.declared.keys() - context.created):
         yield Finding.of_caution(_caution_of(copy), Code.EXISTING_COPY)
-    for spec, row in finder.find_retimed(unmatched):
-        yield Finding(Code.RETIMED_COPY, spec.qualified_name, {"other": row.spec.qualified_name})
+    own = own_sources(context.request, context.commit)
+    for spec, row in finder.find_retimed(unmatched, own):
+        # Once the new name exists, it ignores the pause, and no edit of it is compared with the old one's runs.
+        code = Code.OMITTED_COPY if _is_own_and_paused(row, own) else Code.RETIMED_COPY
+        yield Finding(code, spec.qualified_name, {"other": row.spec.qualified_name})
 
 
 def check_enabled_copies(commit: Commit, row: Schedule) -> Iterator[Finding]:
@@ -93,6 +97,11 @@ def _with_dependants(commit: Commit, row: Schedule) -> Iterator[Schedule]:
         yield row
         for dependant in commit.cache.load_schedules(commit.cache.dependants(*row.spec.full_name)):
             yield from _with_dependants(commit, dependant)
+
+
+def _is_own_and_paused(row: Schedule, own: Collection[AppliedBy]) -> bool:
+    """Return whether the omission of a schedule gets only a note, although it belongs to the apply."""
+    return row.applied_by in own and not row.enabled and row.resume_ms is None
 
 
 def _harm_of(copy: _Copy) -> tuple[bool, bool]:
@@ -158,7 +167,9 @@ class _CopyFinder:
         own = [link.row for link in self._chain_of(row.spec.full_name) if link.spec.full_name not in shared]
         return any(each is not None and not each.enabled and each.resume_ms is None for each in own)
 
-    def find_retimed(self, names: Collection[FullName]) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+    def find_retimed(
+        self, names: Collection[FullName], own: Collection[AppliedBy]
+    ) -> Iterator[tuple[ScheduleSpec, Schedule]]:
         """Yield each of these definitions that may be both a rename and a retiming of a payment."""
         specs = [spec for spec in self._specs if spec.full_name in names and self.is_payment(spec)]
         if not specs:
@@ -170,8 +181,9 @@ class _CopyFinder:
             similar = by_target[spec.namespace, spec.pool, work_of(default_target(spec))][:_MAX_COMPARED]
             running = [row for row in similar if self._runs_beside(spec, row)]
             of_set = [row for row in running if self.set_name is not None and row.set_name == self.set_name]
-            if of_set:
-                yield spec, of_set[0]
+            paused = [row for row in running if _is_own_and_paused(row, own)]
+            if related := paused or of_set:
+                yield spec, related[0]
             # Outside a set, omitting a schedule is normal. Several with one target show that they are meant to coexist.
             elif len(running) == 1 and running[0].spec.params == spec.params:
                 yield spec, running[0]

@@ -86,8 +86,9 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
 
     async def _apply_as_advised(self, release):
         """Apply without options, and follow each refusal's advice. Return the last release, and its outcome."""
-        # An apply may omit a paused or deleted schedule, so no refusal would ask whether it was renamed.
-        if self._is_paused or self._has_deleted:
+        # Nothing links a new name to a deleted schedule, or to a paused one with other arguments, so no refusal would
+        # ask whether it was renamed.
+        if self._has_deleted or (self._is_paused and release.version != self._releases[-1].version):
             release = replace(release, former_names=self._former_names(release))
         remedy = first = Remedy(release)
         outcome = await self._apply(release.tables(), prunes=False)
