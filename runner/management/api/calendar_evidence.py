@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timing_of
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
+from fencepost.runner.calendar.periods import Unit, period_in, times_within, unit_of
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import SkipCut
@@ -18,6 +19,7 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reprod
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
+from fencepost.runner.management.advice.surplus import dated_occurrence
 from fencepost.runner.management.api.request_kinds import Steps
 from fencepost.runner.schedule_spec import After
 
@@ -81,11 +83,15 @@ def locate_cut(schedule: Schedule, skip: SkipRange, first_ms: int, last_ms: int)
 def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:
     """Return the unrecorded times in `planned` that lie next to a run or skip at a time outside the calendar.
 
-    Such a record is the same period under an earlier trigger or other time zone data.
+    Such a record is the same period under an earlier trigger or other time zone data. For a schedule that recurs by
+    dates, that record may also follow its creation, or have been pruned.
     """
     if not planned or isinstance(schedule.spec.trigger, After):
         return frozenset()
     timing, found = _unbounded_timing(schedule), set[int]()
+    if (unit := unit_of(schedule.spec.trigger)) is not None and unit >= Unit.DAY:
+        found |= _find_in_first_period(db, schedule, timing, unit, planned)
+        found |= _find_in_pruned_period(schedule, timing, unit, planned)
     before_ms = _newest_recorded_ms(db, schedule, MIN_TIMESTAMP_MS, planned[0] - 1)
     is_adjacent = before_ms is not None and _next_ms(timing, before_ms - 1) == planned[0]
     first_ms = MIN_TIMESTAMP_MS if is_adjacent else planned[0]
@@ -99,6 +105,36 @@ def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Seq
             ):
                 found.add(at_ms)
     return frozenset(found)
+
+
+def _find_in_first_period(
+    db: sqlite3.Connection, schedule: Schedule, timing: Timing, unit: Unit, planned: Sequence[int]
+) -> set[int]:
+    """Return the times before a schedule's creation that share a local period with its first, retimed occurrence.
+
+    A monthly job that was created on the 21st has run on the 27th. If it moves to the 5th, that month's 5th is one.
+    """
+    created_ms, retimed_ms, _ = coverage_of(schedule)
+    if planned[0] > created_ms:
+        return set()
+    recorded_ms = recorded_times(db, schedule.schedule_id, (created_ms + 1, retimed_ms), 1, newest=False)
+    first = dated_occurrence(db, schedule, min(recorded_ms)) if recorded_ms else None
+    if first is None:
+        return set()
+    period = first.period(unit)
+    if first.at_ms in (times_within(timing, period.span_in(timing.zone)) or ()):
+        return set()  # it is still one of that period's times, so it stands for no other
+    return {at_ms for at_ms in planned if at_ms <= created_ms and period_in(unit, at_ms, timing.zone) >= period}
+
+
+def _find_in_pruned_period(schedule: Schedule, timing: Timing, unit: Unit, planned: Sequence[int]) -> set[int]:
+    """Return the times between a pause and a retiming whose local period has pruned history from before that pause."""
+    created_ms, retimed_ms, served_until_ms = coverage_of(schedule)
+    lost_ms = min(schedule.pruned_before_ms or 0, served_until_ms)
+    if lost_ms <= created_ms:
+        return set()
+    period_end_ms = period_in(unit, lost_ms, timing.zone).span_in(timing.zone).end_ms
+    return {at_ms for at_ms in planned if served_until_ms < at_ms <= retimed_ms and at_ms < period_end_ms}
 
 
 def _definition_period(schedule: Schedule, at_ms: int) -> tuple[int, int]:

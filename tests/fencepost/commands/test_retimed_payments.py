@@ -100,6 +100,38 @@ def test_the_advised_start_avoids_the_page(paid, options, status):
     assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
 
 
+def test_a_repeat_that_a_start_has_hidden_still_needs_force_once_that_is_removed(paid):
+    paid.deploy(file=[payment(7, start=at(31))])
+    paid.advance(9, work=True)
+    paid.deploy(file=[payment(7)])
+    assert "backfill" not in paid.cli(f"why {occurrence(7)}")
+    paid.cli(f"backfill {occurrence(7)}")
+    assert paid.drain() == [6]
+    paid.cli(f"backfill {occurrence(7)} --force")
+    assert paid.drain() == [6, 7]
+
+
+@pytest.mark.parametrize(("hours", "backfilled"), [("5", [-19]), ("5,18", [-19, -6, 5])])
+def test_a_backfill_from_before_the_creation_needs_force_to_repeat_the_first_day(site, hours, backfilled):
+    site.advance(12)
+    site.deploy(file=[payment(18)])
+    site.advance(18, 19, work=True)
+    site.deploy(file=[payment(hours)])
+    site.cli(f"backfill demo/tick --from {at(-24)} --to {at(12)}")
+    assert sorted(site.drain()) == [*backfilled, 18]
+    site.cli(f"backfill {occurrence(5)} --force")
+    assert site.drain().count(5) == 1
+
+
+def test_a_time_that_is_added_during_a_pause_needs_force_if_its_day_has_pruned_history(paid):
+    paid.cli("disable demo/tick")
+    prune_payments(paid, 7)
+    paid.advance(34)
+    paid.deploy(file=[payment(9)])
+    paid.cli(f"backfill demo/tick --from {at(9)} --to {at(33)}")
+    assert paid.drain() == [6, 33]
+
+
 @pytest.mark.parametrize("cause", ["surplus", "outage", "pause"])
 def test_only_a_forced_backfill_runs_it(paid, cause):
     paid.deploy(file=[payment(7)])

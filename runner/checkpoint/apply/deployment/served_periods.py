@@ -7,6 +7,7 @@ from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Review
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
@@ -29,7 +30,7 @@ def served_after(
         # Applies take turns at one owner, but another owner's may have come between the check and the commit. The
         # count then used an outdated calendar, so what that other apply stored stays in force.
         is_checked = review is not None and stored.definition_revision <= review.revision
-        kept = _past_parts(commit, stored) if is_retimed and is_checked else list(stored.served_periods)
+        kept = _past_parts(commit, spec, stored) if is_retimed and is_checked else list(stored.served_periods)
     # Occurrences up to the commit belong to the old definition.
     added = [replace(each, from_ms=max(each.from_ms, commit.now_ms + 1)) for each in found]
     periods = [*kept, *added]
@@ -47,12 +48,17 @@ def _merge(periods: Sequence[ServedPeriod]) -> ServedPeriod:
     return replace(merged, guards_undeclared=periods[-1].guards_undeclared)  # the latest has it if any does
 
 
-def _past_parts(commit: Commit, stored: Schedule) -> list[ServedPeriod]:
+def _past_parts(commit: Commit, spec: ScheduleSpec, stored: Schedule) -> list[ServedPeriod]:
     """Return the periods that have had a surplus occurrence, ended now. A dependant may have yet to decide it."""
     root_id = coverage.root_of(commit.tables, stored).schedule_id if stored.served_periods else stored.schedule_id
+    # A `start` leaves no record of the occurrences that it hides. While the times stay, a backfill can still run those.
+    keeps_unrecorded = commit.has(Feature.SETTLED_REPEATS) and has_same_times(spec, stored)
     parts = []
     for period in stored.served_periods:
         last_ms = min(period.until_ms - 1, commit.now_ms)
-        if coverage.recorded_times(commit.tables, root_id, (period.from_ms, last_ms), 1, newest=False):
+        if last_ms < period.from_ms:
+            continue
+        span_ms = (period.from_ms, last_ms)
+        if keeps_unrecorded or coverage.recorded_times(commit.tables, root_id, span_ms, 1, newest=False):
             parts.append(replace(period, until_ms=last_ms + 1))
     return parts

@@ -72,8 +72,8 @@ def draw_careless(seed):
 def without_declarations(steps):
     """Return the steps of a plain plan, whose schedules declare neither `once`, `idempotent` nor `required`.
 
-    Without `once`, a trigger or backfill that nothing advised may repeat a period after a warning. A new rhythm has no
-    period in common with the old one.
+    Without `once`, a trigger may repeat a period after a warning. A new rhythm has no period in common with the old
+    one.
     """
     (_, _, times, _, shape), *rest = steps
     unit = "day" if times["rhythm"] == "weekday" else times["rhythm"]
@@ -81,7 +81,7 @@ def without_declarations(steps):
     for hour, kind, *args in rest:
         if kind in {"edit", "adopt"}:
             plain.append((hour, "edit", {key: value for key, value in args[0].items() if key in _PLAIN_EDITS}))
-        elif kind not in {"trigger", "backfill"}:
+        elif kind != "trigger":
             plain.append((hour, kind, *args))
     return plain
 
