@@ -26,7 +26,9 @@ from tests.support.scripted_voter import (
 )
 
 CALLER = {"Authorization": "Bearer token-of-the-caller", "Idempotency-Key": KEY}
-LOCAL_ONLY = re.compile(r"/(?!v1/)|/v1/(attest|backup|credentials|join|voters|clock|(un)?freeze|(un)?drain)")
+LOCAL_ONLY = re.compile(
+    r"/(?!v1/)|/v1/(apply/refusal|attest|backup|credentials|join|voters|clock|(un)?freeze|(un)?drain)"
+)
 
 
 @asynccontextmanager
