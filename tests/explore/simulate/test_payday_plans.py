@@ -131,9 +131,9 @@ def test_a_backfill_from_before_the_creation_is_printed_with_a_caution():
     assert payroll(FRIDAY, NEXT, *steps).counts["printed backfills from before the creation"] >= 2
 
 
-def test_a_backfill_from_before_the_creation_warns_that_it_may_repeat_a_date():
+def test_a_backfill_from_before_the_creation_does_not_repeat_a_date():
     steps = (22, 8, "edit", {"hour": 9}), (22, 12, "backfill", 30, 0)
-    assert [each.day for each in payroll("*", NEXT, *steps).launches()].count(date(2026, 9, 21)) == 2
+    assert [each.day for each in payroll("*", NEXT, *steps).launches()].count(date(2026, 9, 21)) == 1
 
 
 @pytest.mark.parametrize("module", [bank, forecast, terms])
