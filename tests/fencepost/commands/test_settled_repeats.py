@@ -237,6 +237,31 @@ def test_moving_the_day_back_withdraws_the_item_each_time(site, settings):
     assert (site.launched, outstanding(site)) == ({"tick": [19 * DAY + 9], "report": [19 * DAY + 9]}, [])
 
 
+LATE_IN_KOLKATA = plain(23, timezone="Asia/Kolkata", retention="1m")
+"""Its run for 2 January is at hour 41.5."""
+
+
+def withdraw_the_second_day(site, lose_history):
+    """Leave out 2 January, which begins at hour 11 in Auckland, and then give it an occurrence again."""
+    site.send(plain(9, timezone="America/New_York", retention="1m"))
+    site.advance(14, 18, work=True)
+    site.send(plain(0, timezone="Pacific/Auckland", retention="1m"))
+    assert outstanding(site) == [("tick", 11, "retimed")]
+    lose_history(19)
+    assert "no longer outstanding" in site.deploy(file=[plain(5, timezone="America/New_York", retention="1m")])
+
+
+def test_a_withdrawn_item_is_not_taken_for_a_backfill_that_retention_has_deleted(site):
+    withdraw_the_second_day(site, site.prune)
+    site.deploy(file=[LATE_IN_KOLKATA])
+    assert (paid_until(site, 42), outstanding(site)) == ([14, 41.5], [])
+
+
+def test_a_withdrawn_item_may_have_had_a_backfill_that_a_restore_has_lost(site):
+    withdraw_the_second_day(site, site.restore)
+    assert f"ran at {at(11)}, and will run again" in site.refused(file=[LATE_IN_KOLKATA])
+
+
 @pytest.mark.parametrize(
     ("command", "edit"),
     [

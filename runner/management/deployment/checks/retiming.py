@@ -90,6 +90,7 @@ class Retiming:
         upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
         manual_offsets_s: the UTC offsets of the manual runs in `guarded`, by time.
         keeps_root: it continues `root`, or still runs after it, and so gets the occurrences that `root` carries.
+        withdrawn_ms: the times of the outstanding skips that the apply deletes.
     """
 
     spec: ScheduleSpec
@@ -110,6 +111,7 @@ class Retiming:
     manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
     keeps_root: bool = False
     defers_gaps: bool = False
+    withdrawn_ms: Collection[int] = ()
 
     def scheduled_now_ms(self, head: Head) -> int:
         """Return the time that the calendars are compared at. It includes what `shift` has run ahead of its date."""
@@ -164,9 +166,8 @@ def read_retiming(
     times.difference_update(withdrawn_ms)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
     upstream_change = _upstream_change(spec, plan)
-    is_required = _records_own_gaps(commit, spec, row, plan) and (
-        spec.is_required or has_required_dependant(commit, row)
-    )
+    records_own_gaps = _records_own_gaps(commit, spec, row, plan)
+    is_required = records_own_gaps and (spec.is_required or has_required_dependant(commit, row))
     guarded = read_guarded_work(commit, spec, row, plan, declared)
     chain = list(chain_after_apply(commit, spec, row, plan, declared))
     is_critical = is_required or any(each.is_required or is_not_idempotent(each, commit.version) for each, _ in chain)
@@ -194,6 +195,7 @@ def read_retiming(
         upstream_change=upstream_change,
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
         keeps_root=upstream_change == "renamed" or (root is row and spec.full_name not in plan.replaced),
+        withdrawn_ms=withdrawn_ms,
     )
 
 
@@ -586,7 +588,13 @@ def _possible_backfill(retiming: Retiming, head: Head, latest: Dated) -> Dated |
     after_ms = latest.wall_time_ms - dated_in(old, latest.at_ms).utc_offset_s * 1000
     if until_ms <= after_ms or (left_out := next_run(old, after_ms)) is None or left_out.at_ms > until_ms:
         return None
-    return dated_in(old, last_occurrence_ms(old, left_out.at_ms, until_ms))
+    while until_ms >= left_out.at_ms:
+        at_ms = last_occurrence_ms(old, left_out.at_ms, until_ms)
+        # A backfill would have closed an item that is still outstanding, unless a restore has lost that backfill.
+        if at_ms not in retiming.withdrawn_ms or at_ms <= (head.restored_ms or 0):
+            return dated_in(old, at_ms)
+        until_ms = at_ms - 1
+    return None
 
 
 def _lost_until_ms(row: Schedule, head: Head) -> int:
