@@ -88,6 +88,7 @@ class Code(StrEnum):
     HELD_BACK = auto()
     UNRECORDED_REQUIRED_WORK = auto()
     UNRECORDED_SKIPS = auto()
+    UNSERVED_DEPENDANTS = auto()
 
     # Times
     ENDED = auto()
@@ -202,6 +203,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.HELD_BACK: _WARNING,  # that safeguard repeats nothing
     Code.UNRECORDED_REQUIRED_WORK: _REFUSAL,
     Code.UNRECORDED_SKIPS: _WARNING,
+    Code.UNSERVED_DEPENDANTS: _REFUSAL,
     # Times
     Code.ENDED: _WARNING,
     Code.ENDING_CALENDAR: _WARNING,

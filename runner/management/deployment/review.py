@@ -45,6 +45,7 @@ from fencepost.runner.management.deployment.checks import (
     stakes,
     targets,
     times,
+    unserved_dependants,
     upstreams,
     withdrawals,
 )
@@ -378,6 +379,7 @@ def _read_retimed(report: Report, spec: ScheduleSpec) -> _Retimed | None:
     retiming = read_retiming(context.commit, spec, context.plan, context.declared, {each.at_ms for each in withdrawn})
     if retiming is None:
         return None
+    report.add(unserved_dependants.check_unserved_dependants(context, retiming))
     payments = dependant_frequency.read_payments(context, retiming)
     moved_run_ms = moved_runs.read_moved_run(context, retiming)
     return _Retimed(retiming, payments, moved_run_ms, settled_repeats.read_payers(context, retiming))

@@ -81,6 +81,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: " + _SKIP_LIMIT + ", so some that it leaves out have no record, such as {example};"
         " compare its runs with those of {upstream}"
     ),
+    Code.UNSERVED_DEPENDANTS: (
+        "{schedule}: it no longer runs at {at}, so the required work of {dependants} gets neither a run nor an"
+        " outstanding item for that period; to keep that work, apply after {at}, or else do it by hand"
+    ),
     Code.SHIFTED_TO_CATCH_UP: _SHIFTED_TO_PAST + ", so it is due immediately",
     Code.SHIFTED_AND_MISSED: (
         _SHIFTED_TO_PAST

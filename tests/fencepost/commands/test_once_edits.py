@@ -488,6 +488,44 @@ def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
 
 
+def add_a_report_and_move_to_the_evening(bank, **settings):
+    report = hourly("report", after="tick", **settings)
+    begin(bank, "01-02T12:00", payment(EARLY))
+    bank.deploy(file=[payment(LATE), report])
+    return report
+
+
+@pytest.mark.parametrize("keys", [{"cron": EARLY}, {"cron": LATE, "start": "2026-01-03T00:00:00Z"}])
+def test_an_edit_that_takes_the_day_from_a_new_dependant_is_refused_until_that_is_outstanding(bank, keys):
+    report = add_a_report_and_move_to_the_evening(bank, required=True)
+    files = [payment(**keys), report]
+    message = bank.refused(file=files)
+    assert "required work of demo/report" in message
+    assert "apply after 2026-01-02T18:00:00Z" in message
+    bank.run_until("01-02T18:01")
+    bank.deploy(file=files)
+    assert outstanding(bank) == [("01-02T18:00", "upstream_settled")]
+    bank.paste(bank.alert())
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 2, 3, 3), [])
+
+
+@pytest.mark.parametrize("case", ["forced", "triggered", "not required", "later"])
+def test_an_edit_is_accepted_if_a_new_dependant_loses_no_required_day_or_it_is_forced(bank, case):
+    report = add_a_report_and_move_to_the_evening(bank, required=case != "not required")
+    if case == "triggered":
+        bank.paste("`fencepost trigger demo/report`")
+    edited = payment("0 20 * * *" if case == "later" else EARLY)
+    output = bank.deploy(file=[edited, report], options="--force" if case == "forced" else "")
+    assert ("do it by hand" in output) == (case == "forced")
+
+
+def test_moving_back_is_accepted_if_the_dependant_has_had_its_run(bank):
+    begin(bank, "01-02T12:00", payment(EARLY), hourly("report", after="tick", required=True))
+    for cron, expect in [(LATE, "2d"), (EARLY, "3d")]:
+        bank.deploy(file=[payment(cron), hourly("report", after="tick", required=True, expect=expect)])
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
+
+
 # Skip ranges
 
 

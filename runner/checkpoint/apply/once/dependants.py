@@ -48,6 +48,18 @@ def follow_settled_skips(commit: Commit) -> None:
             _wait_again(commit, run, run.scheduled_for_ms)
 
 
+def find_unserved(commit: Commit, upstream: Schedule, at_ms: int, period: Dates) -> Iterator[Schedule]:
+    """Yield the dependants, at any depth, whose work a settled skip at `at_ms` would leave to be done. This only reads."""
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*upstream.spec.full_name)):
+        if dependant.spec.shadow or dependant.reached_max_runs or not dependant.enabled:
+            continue
+        if any(map(_accounts_for_period, _other_occurrences(commit, dependant, _Settled(at_ms, period)))):
+            continue
+        if not _has_manual_success(commit, dependant, period):
+            yield dependant
+        yield from find_unserved(commit, dependant, at_ms, period)
+
+
 def _wait_again(commit: Commit, run: Run, at_ms: int) -> None:
     """Withdraw the backfills of a skip's dependants, because the resolution of its holder was undone."""
     upstream = commit.cache.schedule_of(run)
