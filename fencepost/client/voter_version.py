@@ -44,16 +44,20 @@ def exchange(selector: VoterSelector, request: Request) -> Steps[Response | None
     """Yield a request and return its response. Raises NotSent if the voter is too old."""
     if request.voter in selector.checked_urls or request.target.startswith(_UNCHECKED_PATHS):
         return (yield from _send_supported(request))
-    response = yield replace(request, has_min_version=True)
+    checked = replace(request, has_min_version=True)
+    response = yield checked
     if response is not None and _rejects_min_version(response):  # this refusal is not stored under the request's key
         yield from _check_status(selector, request)
         return (yield from _send_supported(request))
-    return _with_upgrade_hint(response)
+    return (yield from _settle(checked, response))  # a current voter may forward it to an owner of 0.11.0
 
 
 def _send_supported(request: Request) -> Steps[Response | None]:
-    """Send a request to a voter that may run 0.11.0. Its cluster version records no `sources`, so an apply omits them."""
-    response = yield request
+    return (yield from _settle(request, (yield request)))
+
+
+def _settle(request: Request, response: Response | None) -> Steps[Response | None]:
+    """Return the final response. If 0.11.0 rejects an apply's `sources`, omit them: its cluster version records none."""
     if response is not None and _rejects_sources(response):
         body = msgspec.json.decode(request.body, type=dict[str, msgspec.Raw])
         body.pop("sources", None)
