@@ -14,6 +14,8 @@ from fencepost.models.wording import abbreviate, plural, printable
 from fencepost.worker.protocol.declarations import MAX_DECLARED
 
 QUOTA_WARNING: Final = 0.8
+_NEW_ALERTS_VERSION: Final = 12
+"""Below it, an owner of 0.11.0 may take over, and would fail to look up an open alert of a condition that it lacks."""
 DEPLOYMENT_S: Final = 3_600.0
 """How long a deployment may take from its first new worker to its apply."""
 _PLAIN_EXAMPLE: Final = re.compile(r"[^:]*(:[\w:-]+)?", re.ASCII)
@@ -289,6 +291,8 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=DEPLOYMENT_S,
 )
 def _never_applied(status: StatusForm) -> Iterator[Finding]:
+    if status.cluster_version < _NEW_ALERTS_VERSION:
+        return
     for each in status.unapplied or ():
         namespace = printable(each.namespace)  # no apply has validated these names
         names = ", ".join(f"{namespace}/{printable(name)}" for name in each.names)
@@ -315,6 +319,8 @@ def _never_applied(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=SOON_S,
 )
 def _definitions_refused(status: StatusForm) -> Iterator[Finding]:
+    if status.cluster_version < _NEW_ALERTS_VERSION:
+        return
     for source in map(printable, status.refused_definitions):
         yield Finding(f"The definitions in {source} were refused, so the previous ones keep running.", source)
 
