@@ -7,9 +7,9 @@ from http import HTTPStatus
 from itertools import count
 from typing import Final, TypeAlias
 
-from fencepost.cluster.http.auth import Principal
 from fencepost.runner.workers.assignment import FRESH_POLLS
-from fencepost.testing.memory_voter import NAME, TIMING, ManualClock, MemoryVoter
+from fencepost.testing.condition_checks import ConditionChecks
+from fencepost.testing.memory_voter import NAME, TIMING, WORKER, ManualClock, MemoryVoter
 from fencepost.testing.prepared_call import PreparedCall
 from fencepost.worker.admission.reports import pending_reports, poll_entry
 from fencepost.worker.engine import django_caches
@@ -47,7 +47,6 @@ from fencepost.worker.task import Function, Run, idempotent_setting, registered,
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import dropped_decorator_warning, task_warnings
 
-_PRINCIPAL: Final = Principal(NAME, "worker")
 _BUSY: Final = Held(NAME, 1, "ended", observable=True)
 """Listed while no slot is offered. The owner would take an idle worker without slots to be shutting down."""
 _WARM_UP_S: Final = round(FRESH_POLLS * TIMING.poll_s) + 1
@@ -97,6 +96,7 @@ class InlineWorker:
         run_deferred_imports()
         self.clock = ManualClock(now_ms - _WARM_UP_S * 1000)
         self.voter = MemoryVoter(self.clock)
+        self._conditions = ConditionChecks(self.voter)
         self.webhooks: list[Webhook] = []
         self._functions: Mapping[str, Function] = {}
         self._tasks: Mapping[str, Signature] = {}
@@ -127,10 +127,14 @@ class InlineWorker:
             while (row := self._admit_next()) is not None:
                 yield from self._execute(row)
             with self.voter.lock:
+                check_ms = self._conditions.next_ms(until_ms)
+                if check_ms is not None and check_ms <= self.clock.now_ms:
+                    self._conditions.check()
+                    continue  # to deliver its pages
                 if self.clock.now_ms >= until_ms:
                     self._poll()  # withdraw the slot, so that new runs stay Pending
                     return
-                self.clock.now_ms = min(until_ms, self.voter.next_event_ms() or until_ms)
+                self.clock.now_ms = min(filter(None, (until_ms, self.voter.next_event_ms(), check_ms)))
 
     def _poll(self, *, slots: int = 0) -> PollReply:
         with self.voter.lock:
@@ -150,7 +154,7 @@ class InlineWorker:
                 tasks=[each.form for each in self._tasks.values()],
                 extensions=sorted(supported_extensions()),
             )
-            reply = self.voter.run(self.voter.admission.poll(_PRINCIPAL, message))
+            reply = self.voter.run(self.voter.admission.poll(WORKER, message))
             assert isinstance(reply, PollReply), "the only voter stays the owner"
             self._epoch = reply.epoch
             self.voter.request_turn()
@@ -172,7 +176,7 @@ class InlineWorker:
         """Request a claim's permit; return the attempt's row, or None if the permit is denied."""
         item = PermitRequest(claim.binding, NAME, idempotent=declared_idempotent(claim))
         request = Permits(VERSION, next(self._numbers), [item])
-        answers = self.voter.run(self.voter.admission.permits(_PRINCIPAL, request))
+        answers = self.voter.run(self.voter.admission.permits(WORKER, request))
         assert isinstance(answers, Answers), "the only voter stays the owner"
         if (token := answers.items[0].token) is None:
             return None
@@ -232,5 +236,5 @@ class InlineWorker:
         assert ended is not None
         reports = [each for each in pending_reports(ended) if not isinstance(each, FenceRequest)]
         with self.voter.lock:
-            self.voter.run(self.voter.admission.reports(_PRINCIPAL, Reports(VERSION, next(self._numbers), reports)))
+            self.voter.run(self.voter.admission.reports(WORKER, Reports(VERSION, next(self._numbers), reports)))
             del self._rows[row.binding.run_id, row.binding.attempt]

@@ -20,7 +20,7 @@ from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import alerts, queries
 from fencepost.runner.checkpoint.tables.deadlines import next_deadline_ms
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import StdinHandler
@@ -35,6 +35,7 @@ T = TypeVar("T")
 NAME: Final = "testing"
 TOKEN: Final = "in-memory-test-token"  # noqa: S105 - it opens nothing outside this process
 TIMING: Final = Timing()
+WORKER: Final = Principal(NAME, "worker")
 _OPERATOR: Final = Principal(NAME, "operator", rate_limit=10**9)
 _HORIZON_MS: Final = NO_DEADLINE_S * 1000 // 2
 """Later events are ignored, because a job without a deadline is stored with a distant one."""
@@ -120,8 +121,8 @@ class MemoryVoter:
             node=node, memory=machine, clock=clock, name=NAME, voters=1, timing=TIMING, trusts_any_outage=True
         )
         self.admission = Admission(runner=runner, node=node, memory=machine, clock=clock, urls=(), timing=TIMING)
-        bearers = Authenticator([(_OPERATOR, TOKEN.encode())])
-        management = Management(
+        bearers = Authenticator([(_OPERATOR, TOKEN.encode()), (WORKER, secrets.token_hex().encode())])
+        self.management = Management(
             name=NAME,
             node=node,
             memory=machine,
@@ -133,7 +134,7 @@ class MemoryVoter:
             bearers=bearers,
             join_config=JoinConfig(()),
         )
-        self._handler = StdinHandler(management, bearers)
+        self._handler = StdinHandler(self.management, bearers)
         self._loop = VirtualLoop()
         self._running = self._loop.create_task(runner.run())
         close_after(self, partial(_shut_down, self._loop, self._running, node.db))
@@ -171,6 +172,18 @@ class MemoryVoter:
             headers["idempotency-key"] = self._keys.setdefault(key, uuid7(self.clock.now_ms, self._randomness))
         reply = self.run(self._handler.answer(request.method, request.target, request.body, headers))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
+
+    def update_cluster_time(self) -> None:
+        """Have the owner commit its hourly pruning of keys, which is all that moves an idle cluster's time."""
+        with self.lock:
+            assert self._runner.owned is not None, "the only voter stays the owner"
+            self._runner.owned.prune_keys_at_s = 0.0
+            self.request_turn()
+            self.settle()
+
+    def notifies_conditions(self) -> bool:
+        with self.lock:
+            return alerts.has_subscriber(self._node.db)
 
     def is_cancelling(self, run_id: str) -> bool:
         """Return whether a run's worker must stop it."""

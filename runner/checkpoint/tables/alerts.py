@@ -142,6 +142,11 @@ def scan_open_alerts(members: Members) -> Sliced[OpenAlerts]:
     return OpenAlerts(events, conditions, subscribers, disabled, pagerduty_rule_ids(db))
 
 
+def has_subscriber(db: sqlite3.Connection) -> bool:
+    """Return whether any rule subscribes to conditions."""
+    return db.execute(_SUBSCRIBERS).fetchone() is not None
+
+
 def has_open_event(db: sqlite3.Connection, kind: str, subject: str) -> bool:
     """Return whether the start of a problem with an event type of its own is recorded, and its end is not."""
     return db.execute("SELECT 1 FROM troubles WHERE kind = ? AND of = ?", (kind, subject)).fetchone() is not None

@@ -99,6 +99,11 @@ class ConditionMonitor:
         self._settled_inputs: _Inputs | None = None
         self._rest = 0
 
+    @property
+    def next_due_s(self) -> float:
+        """The time from the last check until a problem pages or is over, if nothing changes."""
+        return self._watch.next_due_s
+
     async def check(self) -> None:
         began_s = self._management.clock.mono_s()
         unresolved = UnresolvedSearch(_READER)
