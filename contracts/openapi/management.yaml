@@ -11536,6 +11536,7 @@ components:
       - outstanding
       - outstanding_counts
       - outstanding_groups
+      - errors
       - late
       - unknown_required
       - unpaged_namespaces
@@ -11822,6 +11823,12 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/OutstandingGroupForm'
+        errors:
+          description: by run ID, the error of each run that `troubled`, `unsuccessful_jobs` or `outstanding_groups`
+            names, if the caller may read its output.
+          type: object
+          additionalProperties:
+            type: string
         late:
           description: required work that is unfinished after its `required_within`; long lists are truncated.
           type: array

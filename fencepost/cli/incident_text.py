@@ -1,11 +1,12 @@
 """The problems of a status on a terminal: one item for each incident, and then what to do."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
 from fencepost.cli.output import Bad, Dated, Part, Warn
+from fencepost.client.formatting import cell
 from fencepost.conditions import late, summarize
 from fencepost.conditions.definition import RUN_RECOVER, Condition, show_run
 from fencepost.conditions.incidents import Incident, group_incidents
@@ -15,7 +16,7 @@ _UNKNOWN: Final = "unresolved"
 _RESTATE_UNKNOWN: Final = frozenset({_UNKNOWN, late.NAME, "unhealthy_schedules"})
 
 
-def describe_incidents(conditions: Sequence[Condition]) -> Iterator[Part]:
+def describe_incidents(conditions: Sequence[Condition], errors: Mapping[str, str]) -> Iterator[Part]:
     """Yield the incidents, the pointer to `recover` if any awaits a decision, and then the notes."""
     incidents = group_incidents([each for each in conditions if not _is_note(each)], MAX_NAMED)
     undecided = [each for each in incidents if each.awaits_decision]
@@ -24,9 +25,21 @@ def describe_incidents(conditions: Sequence[Condition]) -> Iterator[Part]:
         text = " ".join(_messages(incident.causes, with_run=True))
         yield Dated(incident.at, style(text)) if incident.at else style(f"- {text}")
         yield from (f"  {each}" for each in _describe_symptoms(incident))
+        yield from describe_errors([*incident.causes, *incident.symptoms], errors)
         if undecided and incident is undecided[-1]:
             yield Bad(RUN_RECOVER)
     yield from (Warn(message) for _, message in summarize(filter(_is_note, conditions)))
+
+
+def describe_errors(conditions: Iterable[Condition], errors: Mapping[str, str]) -> list[str]:
+    """Return a line for each of the first distinct errors of the conditions' runs. `errors` is keyed by run ID."""
+    names: dict[str, dict[str, None]] = {}
+    for each in conditions:
+        error = errors.get(each.finding.run_id or "")
+        if error and each.name != "task_failing":  # whose own sentence has the error
+            names.setdefault(error, {})[each.names] = None
+    lines = [f"  Error of {abbreviate(list(work))}: {cell(error)}" for error, work in names.items()]
+    return lines[:MAX_NAMED]
 
 
 def _is_note(condition: Condition) -> bool:

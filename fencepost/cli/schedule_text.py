@@ -77,9 +77,11 @@ def _problem(row: ScheduleForm) -> str | None:
     block = row.blocked.why if row.blocked else ""
     if block in {"disabled", "shadow"}:
         return block
-    problem = "recovering" if row.recovering else row.stalled or row.troubled_by
+    problem: str | None = "recovering" if row.recovering else row.stalled or row.troubled_by
     if problem is None:
         return Bad(_BLOCKED[block]) if block in _BLOCKED else None
+    if problem == "unknown" and row.last and row.last.state == "Quiesced":  # it has been attested
+        problem = "stopped without a result"
     since = f"last success {row.last_success}" if row.last_success else "no success recorded"
     return Bad(f"{_BLOCKED.get(block) or _PROBLEMS.get(problem, problem)}; {since}")
 

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec import UNSET
 
 from fencepost.cli import outstanding_text
-from fencepost.cli.incident_text import describe_incidents
+from fencepost.cli.incident_text import describe_errors, describe_incidents
 from fencepost.cli.output import Bad, ByDestination, Good, Page, Part, ShellCommand, Table, Warn
 from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
@@ -62,7 +62,8 @@ def headline(view: StatusForm) -> list[Part]:
     lines = summarize(conditions)
     problems: list[Part] = [Bad(f"- {message}") for kind, message in lines if kind.severity != "info"]
     notes = [Warn(message) for kind, message in lines if kind.severity == "info"]
-    listed = ByDestination(terminal=list(describe_incidents(conditions)), pipe=[*problems, *notes])
+    piped = [*problems, *notes, *describe_errors(conditions, view.errors)]
+    listed = ByDestination(terminal=list(describe_incidents(conditions, view.errors)), pipe=piped)
     if health.is_seeking_owner(view):
         return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), listed]
     if view.owner is None:

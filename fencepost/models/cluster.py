@@ -377,6 +377,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         outstanding: the oldest outstanding work in the caller's namespaces; `GET /v1/runs?outstanding=true` lists all.
         outstanding_counts: the exact number of outstanding occurrences in each of those namespaces that has some.
         outstanding_groups: that work by schedule or task; long lists are truncated.
+        errors: by run ID, the error of each run that `troubled`, `unsuccessful_jobs` or `outstanding_groups` names, if the
+            caller may read its output.
         late: required work that is unfinished after its `required_within`; long lists are truncated.
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
@@ -450,6 +452,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     outstanding: list[OutstandingForm] = []
     outstanding_counts: dict[str, int] = {}
     outstanding_groups: list[OutstandingGroupForm] = []
+    errors: dict[str, str] = {}
     late: list[LateGroupForm] = []
     unknown_required: list[UnknownGroupForm] = []
     unpaged_namespaces: list[str] = []

@@ -44,6 +44,7 @@ from fencepost.runner.management.api.status import (
     with_schedules,
     with_unresolved,
 )
+from fencepost.runner.management.api.status_errors import scan_errors
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
@@ -109,7 +110,8 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     paused = yield from schedule_problems.scan_paused(namespaces, now_ms, MAX_LISTED + 1)
     late = yield from late_work.scan_late(management, maybe_late, now_ms)
     troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
-    return (yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late, killed_processes)))
+    form = yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late, killed_processes))
+    return (yield from scan_errors(form, principal))
 
 
 def scan_overview(

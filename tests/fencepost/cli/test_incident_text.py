@@ -60,6 +60,22 @@ def test_a_killed_payout_is_one_short_problem(is_attested):
     assert "`fencepost recover`" in pages(site)["outstanding" if is_attested else "unresolved"]
 
 
+@pytest.mark.parametrize("required", [False, True])
+@pytest.mark.parametrize("is_job", [False, True])
+def test_status_shows_the_error_of_a_failure_once_and_a_page_never_does(is_job, required):
+    site = started_job(required=required) if is_job else asyncio.run(started(idempotent=False, required=required))
+    site.fails(tail="ValueError: account 4711 is closed")
+    for text in (prose(site, "status"), cli_output(site.voter, ["status"])):
+        assert text.count("ValueError: account 4711 is closed") == 1
+    assert "4711" not in "".join(pages(site).values())
+
+
+def test_an_attested_schedule_is_not_listed_as_unknown():
+    site = killed_payout()
+    asyncio.run(site.attest())
+    assert "stopped without a result" in cli_output(site.voter, ["schedules"])
+
+
 def test_a_pipe_keeps_every_condition_and_detail():
     site = killed_payout()
     status = cli_output(site.voter, ["status"])
