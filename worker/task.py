@@ -103,6 +103,7 @@ class Run:
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
     _idempotent: bool | None = field(default=None, repr=False, compare=False)
+    _arguments: Mapping[str, object] = field(default_factory=dict, repr=False, compare=False)
 
     @property
     def local_time(self) -> datetime:
@@ -184,6 +185,11 @@ def stop_request(run: Run) -> StopRequest:
 def is_last_attempt(run: Run) -> bool | None:
     """Return whether a failure would use up a run's attempts; None if the owner is too old to report that."""
     return run._is_last_attempt  # noqa: SLF001 - hidden from task authors
+
+
+def arguments_of(run: Run) -> Mapping[str, object]:
+    """Return the arguments of an attempt's task, as JSON values."""
+    return run._arguments  # noqa: SLF001 - hidden from task authors
 
 
 def idempotent_setting(run: Run) -> bool | None:

@@ -8159,6 +8159,9 @@ components:
           description: present if it is to be rerun, but its latest request was a cancellation. It may have ended
             in any state.
           type: boolean
+        group:
+          description: for a rerun or resolution, an opaque key that is equal for runs that failed in the same way.
+          type: string
       required:
       - run
       - job

@@ -4,7 +4,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from fencepost.client.formatting import plural
-from fencepost.client.grouping import group_by, group_by_error
+from fencepost.client.grouping import group_by
 from fencepost.client.records import last_attempt
 from fencepost.client.review import word_for_group
 from fencepost.models.bulk import MatchForm
@@ -37,15 +37,15 @@ class Group(NamedTuple):
 
 
 def count_errors(matches: Sequence[MatchForm]) -> list[Group]:
-    """Group the matches by error. Those that need different overrides stay apart, so a rare permanent error shows."""
-    groups = []
-    for alike in group_by(matches, _kind_of):
-        groups += [Group(_describe_errors(each), each) for each in group_by_error(alike, error_of)]
+    """Group the matches by how they failed, largest first. Those that need different overrides stay apart."""
+    groups = [Group(_describe_errors(alike), alike) for alike in group_by(matches, _kind_of)]
     return sorted(groups, key=lambda group: len(group.matches), reverse=True)
 
 
 def _kind_of(match: MatchForm) -> Hashable:
-    return match.refusal is None, needed_overrides(match), bool(match.earlier_errors), bool(match.cancelled)
+    assert match.run is not None, "a rerun or resolution matches only runs"
+    failure = match.group or match.run.run_id  # an owner of 0.11.0 names no group, and truncates errors
+    return failure, match.refusal is None, needed_overrides(match), bool(match.cancelled)
 
 
 def _describe_errors(matches: Sequence[MatchForm]) -> str:

@@ -61,6 +61,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         reasons: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
         needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
         cancelled: present if it is to be rerun, but its latest request was a cancellation. It may have ended in any state.
+        group: for a rerun or resolution, an opaque key that is equal for runs that failed in the same way.
     """
 
     run: RunForm | None = None
@@ -76,6 +77,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     needs: tuple[str, ...] | UnsetType = UNSET
     earlier_errors: tuple[str, ...] | UnsetType = UNSET
     cancelled: bool | UnsetType = UNSET
+    group: str | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):

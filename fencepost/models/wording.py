@@ -4,13 +4,14 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from fencepost.error_digest import TRACEBACK
+
 MAX_NAMED: Final = 5
 NOT_RETRIED: Final = "It was not retried, because the work is not idempotent and may have had its effect."
 ISOLATE: Final = (
     "It was lost with its worker at least twice in a row, so the task may be killing the worker:"
     ' declare it with `isolation="process"`.'
 )
-_TRACEBACK: Final = "Traceback (most recent call last):"
 
 
 def plural(count: int, singular: str, irregular: str = "") -> str:
@@ -48,7 +49,7 @@ def describe_attempt_end(state: str, reason: str | None, *, exit_code: int | Non
 
 def failure_line(tail: str) -> str:
     """Return the line that best explains a failure: the exception of a Python traceback, or else the last line."""
-    if not tail.startswith(_TRACEBACK):
+    if not tail.startswith(TRACEBACK):
         return tail.strip().rpartition("\n")[2]
-    below_header = tail.rpartition(_TRACEBACK)[2].splitlines()
+    below_header = tail.rpartition(TRACEBACK)[2].splitlines()
     return next((line for line in below_header if line and not line[0].isspace()), "")

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
+from fencepost.error_digest import MAX_WHOLE_BYTES, truncation_note
 from fencepost.worker.engine.masking import Masker, mask_text
 
 PART_BYTES: Final = 256 * 1024
@@ -18,7 +19,9 @@ MAX_BYTES: Final = (1 + KEPT_PARTS) * PART_BYTES
 MERGED_STDERR: Final = "Kubernetes merges a pod's stderr into its stdout"
 """The loss that is reported for a pod's stderr. A reader of both streams has lost nothing."""
 _CHUNK_BYTES: Final = 1 << 16
-_LAST_BYTES: Final = 1024
+LAST_BYTES: Final = 16 * 1024
+"""How much of a stream stays in memory. The error of a longer one gets no digest."""
+_TAIL_BYTES: Final = 1024
 
 
 class BoundedOutput:
@@ -45,12 +48,12 @@ class BoundedOutput:
 
     @property
     def last(self) -> bytes:
-        """The last 1 KiB of the stream."""
+        """The last `LAST_BYTES` of the stream."""
         return self._last
 
     def write(self, chunk: bytes) -> None:
         """Append a chunk, rotating files as needed. After a write error, only the in-memory tail is updated."""
-        self._last = (self._last + chunk[-_LAST_BYTES:])[-_LAST_BYTES:]
+        self._last = (self._last + chunk[-LAST_BYTES:])[-LAST_BYTES:]
         self.size += len(chunk)
         rest = memoryview(chunk)
         try:
@@ -117,7 +120,7 @@ class Stream:
 
     @property
     def last(self) -> bytes:
-        """The last bytes of the stream so far, at most 1 KiB."""
+        """The last bytes of the stream so far, at most `LAST_BYTES`."""
         return self.files.last
 
     def drain(self) -> bool:
@@ -143,9 +146,16 @@ def not_stored_warning(error: str) -> str:
 
 
 def tail_text(*streams: bytes) -> str:
-    """Return the last 1 KiB of the first non-blank stream as text, replacing invalid UTF-8."""
+    """Return the end of the first non-blank stream as text, replacing invalid UTF-8.
+
+    Args:
+        streams: the last `LAST_BYTES` of each.
+    """
     for stream in streams:
-        text = stream.decode(errors="replace").strip()
-        if text:
-            return text.encode()[-_LAST_BYTES:].decode(errors="ignore")
+        if not (text := stream.decode(errors="replace").strip()):
+            continue
+        encoded = text.encode()
+        if len(encoded) <= MAX_WHOLE_BYTES or len(stream) >= LAST_BYTES:
+            return encoded[-_TAIL_BYTES:].decode(errors="ignore")
+        return f"{truncation_note(text)}\n{encoded[-MAX_WHOLE_BYTES:].decode(errors='ignore')}"
     return ""

@@ -66,8 +66,8 @@ class EngineResponse:
 
     def __str__(self) -> str:
         """Return the host, the status and an excerpt of the body with secrets redacted."""
-        excerpt = redacted_excerpt(self.body.decode(errors="replace"), self.hidden)
-        return f"{self.host} answered {self.status}: {excerpt}".removesuffix(": ")
+        body = self.body.decode(errors="replace")
+        return redacted_excerpt(f"{self.host} answered {self.status}: {body}".removesuffix(": "), self.hidden)
 
     @property
     def retry_after_s(self) -> float | None:

@@ -26,7 +26,7 @@ class _Frame(NamedTuple):
 
 
 def short_traceback(fault: BaseException, trace: TracebackType | None, package: str, max_bytes: int) -> str:
-    """Format an exception as Python does if that fits, and otherwise with the most informative frames.
+    """Format an exception with as many of its most informative frames as fit.
 
     In order of priority: the application's innermost frame, its outermost frame, its other frames, and library frames,
     innermost first. An exception group is represented by its first exception.
@@ -34,10 +34,6 @@ def short_traceback(fault: BaseException, trace: TracebackType | None, package: 
     Args:
         package: counts as application code even if it is installed.
     """
-    if not isinstance(fault, BaseExceptionGroup):
-        whole = "".join(traceback.format_exception(type(fault), fault, trace)).rstrip()
-        if _size(whole) <= max_bytes:
-            return whole
     walked, others = list(traceback.walk_tb(trace)), 0
     while isinstance(fault, BaseExceptionGroup):
         others, fault = others + len(fault.exceptions) - 1, fault.exceptions[0]

@@ -134,6 +134,7 @@ def _build_run(request: Request) -> Run:
         _retry_on=request.get("retry_on"),
         _is_last_attempt=request.get("is_last_attempt"),
         _idempotent=request.get("idempotent"),
+        _arguments=request["args"],
     )
 
 

@@ -3,16 +3,19 @@
 import inspect
 import logging
 import reprlib
+import traceback
 from contextlib import suppress
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from types import AsyncGeneratorType, CoroutineType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from fencepost.error_digest import MAX_WHOLE_BYTES, find_identifiers, truncation_note
 from fencepost.worker.engine import task_log
 from fencepost.worker.engine.short_traceback import short_traceback
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     PermanentError,
     Run,
+    arguments_of,
     asks_for_retry,
     idempotent_setting,
     is_last_attempt,
@@ -142,11 +145,12 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     """
     if called and exit_status(fault) == 0:
         return Result(succeeded=True, evidence="called sys.exit(0)")
-    text = summary = describe_exception(fault)
+    summary = describe_exception(fault)
+    tail = summary.encode()[:_MAX_TAIL_BYTES].decode(errors="ignore")
     with suppress(BaseException):
         trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
         tracker = CURRENT_TRACKER.get()
-        text = short_traceback(fault, trace, "" if tracker is None else tracker.package, _MAX_TAIL_BYTES)
+        tail = _format_traceback(fault, trace, "" if tracker is None else tracker.package, run)
     request = stop_request(run)
     evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
     if any(each in summary for each in _NEEDS_MAIN_THREAD) and run.task not in isolated_modules():
@@ -160,7 +164,6 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     if is_retry_later and is_last_attempt(run):
         evidence += "; no attempts are left"
     postponed = is_retry_later and is_last_attempt(run) is False
-    tail = escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
     result = Result(succeeded=False, evidence=evidence, tail=tail, permanent=permanent, retry_excluded=excluded)
     if called:
         result = result._replace(
@@ -175,6 +178,16 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     if is_failure and not postponed:
         result = result._replace(logged=_log_exception(fault, run, result, called=called))
     return result
+
+
+def _format_traceback(fault: BaseException, trace: TracebackType | None, package: str, run: Run) -> str:
+    """Format an exception as Python does if that fits. Otherwise shorten it, and add the digest of the whole."""
+    whole = escape("".join(traceback.format_exception(type(fault), fault, trace)).rstrip())
+    if len(whole.encode()) <= MAX_WHOLE_BYTES and not isinstance(fault, BaseExceptionGroup):
+        return whole
+    short = escape(short_traceback(fault, trace, package, MAX_WHOLE_BYTES))
+    fitted = short.encode()[:MAX_WHOLE_BYTES].decode(errors="ignore")  # escaping can lengthen it
+    return f"{fitted}\n{truncation_note(whole, find_identifiers(run.job_id, arguments_of(run)))}"
 
 
 def _log_exception(fault: BaseException, run: Run, result: Result, *, called: bool) -> bool:

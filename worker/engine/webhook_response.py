@@ -2,7 +2,9 @@
 
 from collections.abc import Collection, Mapping
 
+from fencepost.error_digest import MAX_WHOLE_BYTES, truncation_note
 from fencepost.worker.engine.masking import mask_text
+from fencepost.worker.engine.outgoing import MAX_READ_BYTES
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import MAX_TAIL_BYTES, FailureReason
 from fencepost.worker.protocol.retry_after import retry_after_ms
@@ -55,5 +57,9 @@ def failure_outcome(
 
 
 def redacted_excerpt(text: str, hidden: Collection[str] = ()) -> str:
-    """Redact secrets from response text, then truncate it to `MAX_TAIL_BYTES`."""
-    return mask_text(text.replace("\0", ""), hidden).encode()[:MAX_TAIL_BYTES].decode(errors="ignore")
+    """Redact secrets from response text, then truncate it to `MAX_TAIL_BYTES`, with a digest if it was read whole."""
+    redacted = mask_text(text.replace("\0", ""), hidden)
+    encoded = redacted.encode()
+    if len(encoded) <= MAX_WHOLE_BYTES or len(text.encode()) >= MAX_READ_BYTES:
+        return encoded[:MAX_TAIL_BYTES].decode(errors="ignore")
+    return f"{truncation_note(redacted)}\n{encoded[:MAX_WHOLE_BYTES].decode(errors='ignore')}"

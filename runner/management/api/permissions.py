@@ -30,7 +30,6 @@ from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_found, refusal_problem
 from fencepost.runner.schedule_spec import ScheduleSpec
 
-MAX_ERROR_CHARS: Final = 200
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
 
@@ -85,7 +84,7 @@ def visible_error_of(principal: Principal, run: Run, attempt: Attempt) -> str | 
     """Return the line that explains why this attempt failed, if the principal may read it."""
     if not may_read_output(principal, run):
         return None
-    return failure_line(attempt.tail)[:MAX_ERROR_CHARS] or None
+    return failure_line(attempt.tail) or None
 
 
 def visible_earlier_errors(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> tuple[str, ...]:

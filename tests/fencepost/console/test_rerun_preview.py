@@ -210,8 +210,8 @@ async def test_messages_that_differ_in_their_status_code_are_separate_choices():
     mail = Mail(await site_with())
     for n in range(12):
         was_sent = n % 4 == 3
-        await mail.add_failure(f"mail-{n}", f"ApiError: status {504 if was_sent else 429} for /mails/{400 + n}")
-        mail.sent[f"mail-{n}"] += was_sent
+        await mail.add_failure(f"mail-{400 + n}", f"ApiError: status {504 if was_sent else 429} for /mails/{400 + n}")
+        mail.sent[f"mail-{400 + n}"] += was_sent
     async with serve(mail.work) as site:
         await site.sign_in()
         dialog = await site.get(DIALOG)

@@ -1,5 +1,4 @@
 import asyncio
-import traceback
 
 import pytest
 
@@ -45,14 +44,6 @@ def test_a_deep_library_failure_keeps_the_applications_frames_and_the_exception(
     assert 'orm.py", line 8, in query' in text
     assert text.endswith("[caused by ConnectionRefusedError: port 5432]")
     assert failure_line(text) == "RuntimeError: no such column: total"
-
-
-def test_a_traceback_that_fits_is_pythons_own():
-    def fail():
-        raise ValueError("first\nsecond") from KeyError("cause")
-
-    text, fault = stored(fail)
-    assert text == "".join(traceback.format_exception(ValueError, fault, fault.__traceback__.tb_next)).rstrip()
 
 
 def test_a_group_stands_for_its_first_exception():

@@ -46,6 +46,6 @@ def test_a_retry_after_date_is_relative_to_the_servers_date_header() -> None:
 
 
 def test_an_excerpt_is_masked_then_cut_at_a_character_boundary() -> None:
-    outcome = response_outcome(500, {}, b"x" * 1_020 + "s3cret-žž".encode(), hidden={"s3cret-žž"}, now_ms=0)
-    assert outcome.tail == "x" * 1_020 + "[hid"
-    assert response_outcome(500, {}, b"\xff" * 2_000, hidden=(), now_ms=0).tail == "\ufffd" * 341
+    outcome = response_outcome(500, {}, b"x" * 976 + "s3cret-žž".encode(), hidden={"s3cret-žž"}, now_ms=0)
+    assert outcome.tail.partition("\n")[2] == "x" * 976 + "[hid"
+    assert response_outcome(500, {}, b"\xff" * 2_000, hidden=(), now_ms=0).tail.endswith("]\n" + "\ufffd" * 326)

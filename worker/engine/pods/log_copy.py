@@ -9,11 +9,10 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.output import BoundedOutput, tail_text
+from fencepost.worker.engine.output import LAST_BYTES, BoundedOutput, tail_text
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pods.model import AttemptKey
 
-_TAIL_BYTES: Final = 1024
 _MISSING_NOTE: Final = b"fencepost: the pod's log may be missing; empty output does not mean that the job did not run\n"
 
 _log = get_logger("worker.pods")
@@ -79,7 +78,7 @@ class LogCopy:
             saved = msgspec.json.decode(
                 (self._directory / "progress.json").read_bytes().partition(b"\n")[0], type=_Progress
             )
-            start, last = folder.read_backward(*key, "out", saved.size, _TAIL_BYTES)
+            start, last = folder.read_backward(*key, "out", saved.size, LAST_BYTES)
             positions = saved.positions.values()
             is_valid = positions and all(each.count > 0 and is_valid_timestamp(each.newest) for each in positions)
             is_zero_filled = last.endswith(b"\0")  # a power loss kept the file's length, but not its last bytes
@@ -88,7 +87,7 @@ class LogCopy:
 
     @property
     def tail(self) -> str:
-        """The last 1 KiB that was copied."""
+        """The end of what was copied."""
         return tail_text(self._last)
 
     def append(self, container: str, text: bytes, position: Position) -> None:
@@ -102,7 +101,7 @@ class LogCopy:
             self.error = output.error
             if self.error:
                 _log.warning("output_not_stored", run_id=self._key[0], attempt=self._key[1], why=self.error)
-        self._last = (self._last + text[-_TAIL_BYTES:])[-_TAIL_BYTES:]
+        self._last = (self._last + text[-LAST_BYTES:])[-LAST_BYTES:]
         progress.size += len(text)
         progress.positions[container] = position
         self._save_progress()

@@ -42,6 +42,7 @@ from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.advice import restored_work
+from fencepost.runner.management.advice.failure_groups import failure_group
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_cached_run, needs_single_rerun
@@ -53,6 +54,7 @@ from fencepost.runner.management.api.batches import submit_batch
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_mark, name_parts
 from fencepost.runner.management.api.permissions import (
+    redact_output,
     require_access,
     visible_earlier_errors,
     visible_error_of,
@@ -255,6 +257,9 @@ def _run_matches(
         match = MatchForm(
             run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
         )
+        if query.action in {"rerun", "resolve"}:
+            group = failure_group(commit.cache.db, run, redact_output(principal, run, attempts))
+            match = structs.replace(match, group=group)
         if query.action in {"rerun", "resolve"} and attempts and run.state is not RunState.SUCCEEDED:
             match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
             match = structs.replace(match, earlier_errors=visible_earlier_errors(principal, run, attempts) or UNSET)

@@ -1,0 +1,169 @@
+"""Reduces an error to a digest that is equal for jobs that failed in the same way.
+
+A person answers once for all jobs with the same digest. A wrong merge can therefore repeat or lose work, while a wrong
+split only costs another question. So the whole text counts, with every frame and cause of a traceback, except:
+
+- values from the job's own ID and arguments, where the text does not use them as a code, host, port or word of a path;
+- values that never tell failures apart: UUIDs, times, the addresses of Python objects and the names of mailboxes.
+
+The owner digests the stored text. A worker that must truncate a text adds the digest of the whole.
+Keepers import this module, so it may depend only on the standard library.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
+from itertools import islice
+from typing import Final, NamedTuple
+
+MAX_WHOLE_BYTES: Final = 980
+"""The longest error that is stored whole. With the note about a truncation, it fits `protocol.MAX_TAIL_BYTES`."""
+TRACEBACK: Final = "Traceback (most recent call last):"
+
+_NOTE: Final = r"\[truncated; digest (\w{16})\]"
+_SHORTENED: Final = r"\n  \[frames omitted: |\n\[caused by |\n\[and \d+ more in its group\]|\n\S.* \.\.\. "
+"""The signs of a shortened traceback, which a worker before 0.12.0 stores without a note."""
+_MAX_MASKED_CHARS: Final = 16_384
+_MAX_ARGUMENTS: Final = 200
+_CONTEXT_CHARS: Final = 40
+_SHORTEST_UNAMBIGUOUS: Final = 4
+"""A number with fewer digits could be a status code, exit code or errno."""
+_MASK: Final = "\0"
+
+_IDENTIFYING_WORDS: Final = frozenset(
+    {"id", "key", "ref", "reference", "number", "job", "item", "order", "invoice", "payment", "charge"}
+    | {"account", "customer", "user", "recipient", "message"}
+)
+_DISTINGUISHING_WORDS: Final = frozenset(
+    {"status", "code", "errno", "error", "winerror", "sqlstate", "exit", "signal", "http", "smtp", "line", "version"}
+    | {"host", "hostname", "server", "node", "db", "target", "port"}
+)
+"""A value with such a name, or after such a word, tells failures apart."""
+
+_FRAME: Final = r'(?m:^[ |]+File ".*(?:\n[ |]{4,}[^ |].*)?)'
+_UUID: Final = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_TIME: Final = r"(?:\d{4}-\d\d-\d\d[T ])?\d\d:\d\d:\d\d(?:[.,]\d+)?Z?"
+_INCIDENTAL: Final = rf"(?<= at )0x[0-9a-f]{{8,}}(?=>)|(?<![\w:])(?:{_UUID}|{_TIME})(?!\w|:\w|\.[a-z]+\.)"
+_CANDIDATE: Final = r"(?<![\w@+.-])[\w+.-]*?[\d@](?:[\w@+.-]*\w)?"
+"""A word with a digit or an at sign. No other word is ever masked."""
+_EMAIL: Final = r"[^@]+@[^@]+\.[A-Za-z]+"
+_NUMBER: Final = r"(?<![^\W_])\d+(?![^\W_])"
+_BEFORE_HOST_OR_PORT: Final = r"(?://|[\w\]]:|['\"], |(?:connect\w*|reach|resolve)(?: to| with)? ['\"]?)\Z"
+_AFTER_HOST: Final = r":\d|['\"], \d+\)| port "
+
+
+class Identifiers(NamedTuple):
+    """What identifies a job.
+
+    Attributes:
+        values: its ID, and the numbers, IDs and email addresses among its arguments.
+        labels: the words after which even a short number is an identifier, as in "order 503".
+    """
+
+    values: frozenset[str] = frozenset()
+    labels: frozenset[str] = frozenset()
+
+
+ANONYMOUS: Final = Identifiers()
+
+
+def find_identifiers(job_id: str | None, arguments: Mapping[str, object]) -> Identifiers:
+    """Collect the identifiers of a job, given its arguments as JSON values."""
+    values, labels = set[str](), {*_IDENTIFYING_WORDS, "for", "of"}
+    for name, value in islice(_leaves("", {"id": job_id, "": arguments}), _MAX_ARGUMENTS):
+        words = _words(name)
+        if _DISTINGUISHING_WORDS.intersection(words):
+            continue
+        labels.update(words)
+        tokens = re.findall(_CANDIDATE, value[:_MAX_MASKED_CHARS])
+        values.update(token for token in tokens if "@" in token)
+        if " " not in value:  # the numbers in a sentence identify nothing
+            values.update(re.findall(_NUMBER, value[:_MAX_MASKED_CHARS]))
+        if _IDENTIFYING_WORDS.intersection(words):
+            values.add(value)
+    return Identifiers(frozenset(values), frozenset(labels))
+
+
+def _leaves(name: str, value: object) -> Iterator[tuple[str, str]]:
+    """Yield each string and integer, with the name of the nearest field. Deep nesting must not exhaust the stack."""
+    pending = [(name, value)]
+    while pending:
+        name, value = pending.pop()
+        if isinstance(value, Mapping):
+            pending += reversed([(str(key), each) for key, each in islice(value.items(), _MAX_ARGUMENTS)])
+        elif isinstance(value, list):
+            pending += reversed([(name, each) for each in value[:_MAX_ARGUMENTS]])
+        elif isinstance(value, str | int):
+            yield name, str(value)
+
+
+def _words(text: str) -> list[str]:
+    """Split prose, snake case or camel case into lower-case words, without a plural's `s`."""
+    words = map(str.lower, re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])", text))
+    return [word if word.endswith("us") else word.removesuffix("s") for word in words]
+
+
+def digest_error(text: str, identifiers: Identifiers = ANONYMOUS) -> str:
+    """Return the digest of a whole error. To bound the work, only the start of a huge one is masked."""
+
+    def mask(match: re.Match[str]) -> str:
+        if match["frame"]:
+            return match[0]
+        return _MASK if match["incidental"] else _mask_token(match, identifiers)
+
+    pattern = f"(?P<frame>{_FRAME})|(?P<incidental>{_INCIDENTAL})|{_CANDIDATE}"
+    masked = re.sub(pattern, mask, text[:_MAX_MASKED_CHARS]) + text[_MAX_MASKED_CHARS:]
+    return sha256(masked.encode(errors="backslashreplace")).hexdigest()[:16]
+
+
+def _mask_token(match: re.Match[str], identifiers: Identifiers) -> str:
+    """Return a token without the parts that identify the job."""
+    token, text = match[0], match.string
+    before = text[max(0, match.start() - _CONTEXT_CHARS) : match.start()]
+    after = text[match.end() : match.end() + _CONTEXT_CHARS]
+    is_in_path = before.endswith("/")
+    if re.fullmatch(_EMAIL, token) and not before.endswith("//") and not re.match(r":\d", after):
+        if token in identifiers.values:
+            return _MASK
+        # The domain of an address that the job was not given may be a host.
+        return token if is_in_path else _MASK + token[token.index("@") :]
+    if not identifiers.values or ("." in token and not is_in_path):
+        return token  # a host name, an IP address or a version
+    if re.search(_BEFORE_HOST_OR_PORT, before, re.IGNORECASE) or re.match(_AFTER_HOST, after):
+        return token
+    if token in identifiers.values and not token.isdigit():
+        return token if _last_word(before) in _DISTINGUISHING_WORDS else _MASK
+    # As in `(1213, 'Deadlock found')`, an exception's first argument is often a code.
+    is_first_argument = before.endswith("(") and after.startswith(",")
+
+    def mask_number(number: re.Match[str]) -> str:
+        word = _last_word(before + token[: number.start()])
+        if number[0] not in identifiers.values or word in _DISTINGUISHING_WORDS or is_first_argument:
+            return number[0]
+        is_labelled = word in identifiers.labels
+        is_unambiguous = token.isdigit() and len(token) >= _SHORTEST_UNAMBIGUOUS
+        return _MASK if is_in_path or is_labelled or is_unambiguous else number[0]
+
+    return re.sub(_NUMBER, mask_number, token)
+
+
+def _last_word(text: str) -> str:
+    """Return the word that directly precedes a value; empty if a comma, a bracket or a number comes between."""
+    found = re.search(r"(?<![A-Za-z])([A-Za-z]+)[ \"'=:#/_-]*\Z", text[-_CONTEXT_CHARS:])
+    follows_type = re.search(r"\wError: \Z", text[-_CONTEXT_CHARS:])  # as in `KeyError: 1000`
+    return _words(found[1])[-1] if found and not follows_type else ""
+
+
+def truncation_note(whole: str, identifiers: Identifiers = ANONYMOUS) -> str:
+    """Return the last line of a truncated traceback, or the first of other output: `failure_line` reads the other end."""
+    return f"[truncated; digest {digest_error(whole, identifiers)}]"
+
+
+def digest_stored_error(stored: str, identifiers: Identifiers) -> str | None:
+    """Return the digest of the error of which this text was stored; None if it may be truncated and has no digest."""
+    is_traceback = stored.startswith(TRACEBACK)
+    if note := re.search(rf"\n{_NOTE}\Z" if is_traceback else rf"\A{_NOTE}\n", stored):
+        return note[1]
+    if len(stored.encode()) > MAX_WHOLE_BYTES or (is_traceback and re.search(_SHORTENED, stored)):
+        return None
+    return digest_error(stored, identifiers)
