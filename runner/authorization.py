@@ -106,6 +106,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("GET", "/v1/job"): _READ,
         ("GET", "/v1/tasks"): _READ,
         ("GET", "/v1/unfinished"): _READ,
+        ("GET", "/v1/decisions"): _READ,
         ("GET", "/v1/matches"): _READ,
         ("GET", "/v1/deliveries"): _READ,
         ("GET", "/v1/events"): _READ,

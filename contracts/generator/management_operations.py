@@ -227,6 +227,12 @@ OPERATIONS: Final = {
         description="Call it before you list outstanding work, so that a run which fails in between is not missed.",
         refusals=(404,),
     ),
+    ("GET", "/v1/decisions"): _read(
+        "list_decisions",
+        "List the runs and skipped ranges that await a decision",
+        description="Runs come first, and then ranges, each oldest first. Only a missing `Fencepost-Next` ends the list.",
+        refusals=(404,),
+    ),
     ("GET", "/v1/job"): _read("get_job", "Get a one-off job", refusals=(404,)),
     ("POST", "/v1/jobs"): _change(
         "submit_job",

@@ -2625,6 +2625,103 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/decisions:
+    get:
+      operationId: list_decisions
+      summary: List the runs and skipped ranges that await a decision
+      description: Runs come first, and then ranges, each oldest first. Only a missing `Fencepost-Next` ends the
+        list.
+      security:
+      - bearer:
+        - inspector
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      parameters:
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: schedule
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only this schedule, and the skips of its dependants that no longer wait for
+          it.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: state
+        in: query
+        required: false
+        description: Comma-separated states. A range is Skipped.
+        schema:
+          type: string
+      - name: brief
+        in: query
+        required: false
+        description: Only identify each item, without its errors, advice and details.
+        schema:
+          type: boolean
+          default: false
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+      - name: limit
+        in: query
+        required: false
+        description: Number of rows per page. A page can have a few more ranges.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 200
+      - $ref: '#/components/parameters/min_version'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Next:
+              $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: '#/components/schemas/DecisionForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/job:
     get:
       operationId: get_job
@@ -6538,6 +6635,117 @@ components:
         again:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
+    DecisionForm:
+      description: A run, or a range of skipped occurrences, that awaits a decision. With `brief`, the fields from
+        `group` on are empty.
+      type: object
+      required:
+      - cause
+      - namespace
+      - schedule
+      - job_id
+      - task
+      - endpoint
+      - run_id
+      - at
+      - until
+      - count
+      - state
+      - reason
+      - revision
+      - upstreams
+      - group
+      - errors
+      - advice
+      - run
+      - skip
+      - call
+      properties:
+        cause:
+          description: why it is listed; see `fencepost docs reference/decisions`. Clients must tolerate unknown
+            causes.
+          type: string
+        namespace:
+          type: string
+        schedule:
+          description: its name; null for a one-off job.
+          type:
+          - string
+          - 'null'
+        job_id:
+          description: null for a schedule.
+          type:
+          - string
+          - 'null'
+        task:
+          description: null for other targets.
+          type:
+          - string
+          - 'null'
+        endpoint:
+          description: null unless it is a webhook.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: null for a range.
+          type:
+          - string
+          - 'null'
+        at:
+          description: when it was due or triggered; the first occurrence of a range.
+          type: string
+        until:
+          description: the last occurrence of a range; otherwise the same as `at`.
+          type: string
+        count:
+          type: integer
+        state:
+          description: of the run; `Skipped` for a range.
+          type: string
+        reason:
+          description: reason code for the state.
+          type:
+          - string
+          - 'null'
+        revision:
+          description: changes whenever the work or its resolution does.
+          type: integer
+        upstreams:
+          description: NAMESPACE/NAME of the schedules that it runs after, nearest first.
+          type: array
+          items:
+            type: string
+        group:
+          description: an opaque key. One answer may cover several items only if they have the same one.
+          type:
+          - string
+          - 'null'
+        errors:
+          description: the distinct errors of the attempts that launched, whole and oldest first.
+          type: array
+          items:
+            type: string
+        advice:
+          description: its cautions, and the commands that run and resolve it. It has these even if it is not required.
+          anyOf:
+          - $ref: '#/components/schemas/OutstandingForm'
+          - type: 'null'
+        run:
+          description: the run's details, whose `events` omit the routine steps of an attempt; null for a range.
+          anyOf:
+          - $ref: '#/components/schemas/ShowForm'
+          - type: 'null'
+        skip:
+          description: the listed part of a range; null for a run.
+          anyOf:
+          - $ref: '#/components/schemas/RangeForm'
+          - type: 'null'
+        call:
+          description: a one-off job's task with its arguments; null for a credential that may not read them.
+          anyOf:
+          - $ref: '#/components/schemas/TaskTarget'
+          - type: 'null'
     DefinitionForm:
       description: A stored schedule, notification rule or endpoint.
       type: object

@@ -37,6 +37,7 @@ deliveries: Final = queries.LIST_DELIVERIES.call
 runs: Final = queries.LIST_RUNS.call
 run: Final = queries.GET_RUN.call_on
 output: Final = queries.READ_OUTPUT.call_on
+decisions: Final = queries.LIST_DECISIONS.call
 events: Final = queries.LIST_EVENTS.call
 unknown: Final = queries.LIST_UNKNOWN.call
 restored: Final = queries.GET_RESTORED.call

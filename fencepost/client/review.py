@@ -14,8 +14,7 @@ from fencepost.models.reason_codes import CODES
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolve_commands import format_resolve
-from fencepost.models.runs import AttemptInFull, EventForm, ShowForm
-from fencepost.models.wording import describe_attempt_end, failure_line
+from fencepost.models.runs import EventForm, ShowForm
 
 RUN_MEANS: Final = "none of it was done"
 """What a person states by running work again. A plain "no" is also true of half a batch, which a rerun repeats."""
@@ -38,21 +37,7 @@ def describe_call(job: JobForm | None) -> str:
 
 
 def errors_of(run: ShowForm) -> list[str]:
-    """Return the distinct errors of the attempts that launched, oldest first; none if the run's result says as much.
-
-    The last alone could mislead: an attempt may time out after its effect, and its retry then be refused.
-    """
-    attempts = [each for each in run.attempts if each.permit is not None or each.tail]
-    errors = list(dict.fromkeys(map(_error_of, attempts)))
-    has_message = run.state == "Failed" and any(failure_line(each.tail) for each in attempts)
-    return errors if len(errors) > 1 or has_message else []
-
-
-def _error_of(attempt: AttemptInFull) -> str:
-    end = describe_attempt_end(
-        attempt.state, attempt.reason, exit_code=attempt.exit_code, http_status=attempt.http_status
-    )
-    return failure_line(attempt.tail) or end
+    return run.errors
 
 
 def find_cancellation(run: ShowForm) -> EventForm | None:

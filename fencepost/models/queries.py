@@ -12,6 +12,7 @@ from fencepost.models.calls import ReadRoute
 from fencepost.models.cluster import WorkersForm
 from fencepost.models.common import MAX_ATTEMPT, MAX_SCHEDULES, RUN_STATES, Source
 from fencepost.models.credentials import CredentialForm
+from fencepost.models.decisions import DecisionForm
 from fencepost.models.definitions import ApplyBody, DefinitionForm
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
 from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
@@ -24,6 +25,7 @@ from fencepost.worker.protocol import StreamName
 
 MAX_ROWS: Final = 1_000
 DEFAULT_ROWS: Final = 50
+DEFAULT_DECISIONS: Final = 200
 DEFAULT_SCHEDULE_LIMIT: Final = 1_000
 MAX_SCHEDULE_LIMIT: Final = 10_000
 NAMES_PER_PAGE: Final = 50
@@ -164,6 +166,25 @@ class UnfinishedQuery(FilterQuery, kw_only=True):
     schedule: FullName | None = None
     worker: str | None = None
     one_off: bool = False
+
+
+class DecisionsQuery(Struct, kw_only=True):
+    """Selects a page of the work that awaits a decision. A page may be empty and yet have a next page.
+
+    Attributes:
+        namespace: Filter by namespace.
+        schedule: NAMESPACE/NAME: only this schedule, and the skips of its dependants that no longer wait for it.
+        state: Comma-separated states. A range is Skipped.
+        brief: Only identify each item, without its errors, advice and details.
+        limit: Number of rows per page. A page can have a few more ranges.
+    """
+
+    namespace: str | None = None
+    schedule: FullName | None = None
+    state: str | None = None
+    brief: bool = False
+    after: Cursor | None = None
+    limit: Annotated[int, Meta(ge=1, le=MAX_ROWS)] = DEFAULT_DECISIONS
 
 
 class MatchesQuery(FilterQuery, kw_only=True):
@@ -421,6 +442,7 @@ LIST_RULES: Final = ReadRoute("/v1/notify", NamesQuery, list[NotifyForm])
 LIST_DELIVERIES: Final = ReadRoute("/v1/deliveries", DeliveriesQuery, list[DeliveryOrRange])
 LIST_RUNS: Final = ReadRoute("/v1/runs", RunsQuery, list[RunOrRange])
 COUNT_UNFINISHED: Final = ReadRoute("/v1/unfinished", UnfinishedQuery, UnfinishedForm)
+LIST_DECISIONS: Final = ReadRoute("/v1/decisions", DecisionsQuery, list[DecisionForm])
 GET_RUN: Final = ReadRoute("/v1/runs/{id}", NoQuery, ShowForm)
 READ_OUTPUT: Final = ReadRoute("/v1/runs/{id}/output", OutputQuery, OutputForm)
 LIST_EVENTS: Final = ReadRoute("/v1/events", EventsQuery, list[EventForm])

@@ -17,6 +17,7 @@ from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.periods import RunPeriodForm
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.resolutions import ResolutionForm
+from fencepost.models.wording import describe_attempt_end, failure_line
 from fencepost.worker.protocol.worker_pod import WorkerPod
 
 
@@ -76,6 +77,12 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     retry_excluded: bool | UnsetType = UNSET
     failure_kind: str | UnsetType = UNSET
     worker_pod: WorkerPod | UnsetType = UNSET
+
+    @property
+    def error(self) -> str:
+        """The line that explains its failure, or else how it ended."""
+        end = describe_attempt_end(self.state, self.reason, exit_code=self.exit_code, http_status=self.http_status)
+        return failure_line(self.tail) or end
 
     @property
     def interruption(self) -> str:
@@ -407,6 +414,17 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     mark: str | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
     awaits_run: str | UnsetType = UNSET
+
+    @property
+    def errors(self) -> list[str]:
+        """The distinct errors of the attempts that launched, oldest first; none if the run's result says as much.
+
+        The last alone could mislead: an attempt may time out after its effect, and its retry then be refused.
+        """
+        attempts = [each for each in self.attempts if each.permit is not None or each.tail]
+        errors = list(dict.fromkeys(each.error for each in attempts))
+        has_message = self.state == "Failed" and any(failure_line(each.tail) for each in attempts)
+        return errors if len(errors) > 1 or has_message else []
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

@@ -190,6 +190,8 @@ async def one_off_jobs(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "GET /v1/tasks")
     await at.ask(200, "GET /v1/unfinished")
     await at.ask(404, "GET /v1/unfinished?schedule=ops/none")
+    await at.ask(200, "GET /v1/decisions")
+    await at.ask(404, "GET /v1/decisions?schedule=ops/none")
     await at.ask(200, "POST /v1/jobs/cancel", name)
     for path, body in (("rerun", {"run_id": run_id}), ("rerun/batch", {"run_ids": [run_id]})):
         await at.ask(200, f"POST /v1/{path}", body)  # it warns that no worker has the task

@@ -115,6 +115,12 @@ def _reads(site):
         ],
         "/v1/events": [get(changes="true"), get(TENANT), get(OPERATOR, 150_000, schedule=f"demo/{name_of('failed')}")],
         "/v1/unfinished": [get(OPERATOR, 100_000)],
+        "/v1/decisions": [
+            get(),
+            get(TENANT, brief="true", limit=1_000),
+            get(state="Skipped"),
+            get(schedule=f"demo/{name_of('failed')}"),
+        ],
         "/v1/job": [get(namespace="demo", id="j")],
         "/v1/next": [get(**named("dependant"))],
         "/v1/why": [get(**named("missed"), **FEBRUARY)],

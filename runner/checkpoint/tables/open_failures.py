@@ -70,6 +70,12 @@ def merge_pruned(db: sqlite3.Connection, schedule_id: str, run_ids: Sequence[str
         add(db, schedule_id, _PRUNED, "failed")
 
 
+def keeps_unhealthy(db: sqlite3.Connection, schedule_id: str, run_id: str) -> bool:
+    """Return whether a run without a success is listed, or is later than its schedule's newest success."""
+    is_listed = db.execute(f"SELECT 1 {_LISTED} AND run_id = :run", {"id": schedule_id, "run": run_id}).fetchone()
+    return is_listed is not None or run_id > newest_success(db, schedule_id)[0]
+
+
 def first_and_last(db: sqlite3.Connection, schedule_id: str) -> set[str]:
     """Return the IDs of a schedule's oldest and newest listed run."""
     retained = f"{_LISTED} AND run_id > '{_PRUNED}'"

@@ -450,6 +450,12 @@ def events(
     return found
 
 
+def notable_events(db: sqlite3.Connection, run_id: str, limit: int) -> list[Event]:
+    """Return a run's latest events, newest first, without the routine ones that every successful run has."""
+    query = f"{SELECT_EVENTS} WHERE run_id = ? ORDER BY revision DESC, ordinal DESC LIMIT ?"
+    return [Event(*row) for row in db.execute(query, (run_id, limit))]
+
+
 def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | None:
     """Return the request digest and result stored under an idempotency key, or None."""
     row = db.execute("SELECT digest, result FROM operations WHERE key = ?", (key,)).fetchone()

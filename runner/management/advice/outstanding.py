@@ -365,11 +365,12 @@ def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, versi
     first_ms = _first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
     if first_ms is None:
         return _Advice(_EXCLUDED)
-    if skip.count > 2 and not has_known_times:  # noqa: PLR2004 - a range stores its two ends
+    root = coverage.root_of(db, schedule)  # a dependant has the times of its chain's calendar
+    if skip.count > 2 and not is_reproducible(root, skip):  # noqa: PLR2004 - a range stores its two ends
         note = "Only the first and last of these times are known, so the backfill runs only those."
     elif skip.count > MAX_WAITING:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
-        last_ms = min(last_ms, _nth_occurrence_ms(schedule, first_ms, FIRST_BACKFILLED))
+        last_ms = min(last_ms, _nth_occurrence_ms(root, first_ms, FIRST_BACKFILLED))
     action = offer(Commit.read_only(db, 0, version), backfill_action(db, schedule, first_ms, last_ms))
     return _Advice(note, action, CautionReasons(action.reasons))
 

@@ -7,7 +7,6 @@ them has it: in the upstream's own item if that is on the page, and otherwise in
 import dataclasses
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
 from typing import Final
 
 from msgspec import UnsetType
@@ -17,12 +16,12 @@ from fencepost.models.outstanding import OutstandingForm
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import nearby_runs, queries
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.outstanding import key_of
 from fencepost.runner.checkpoint.tables.run_lists import page_of_outstanding
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.advice.repeat_evidence import MAX_DEPENDANTS
+from fencepost.runner.management.advice.repeat_evidence import down_chain
 
 _ELSEWHERE: Final = "Another item of this list has the command."
 
@@ -74,7 +73,7 @@ class OutstandingPage:
         selection, at_ms = self._selection, key_of(work).at_ms
         if selection is None or self._start is None or at_ms > self._start.at_ms:
             return
-        for schedule_id in islice(_ids_down_chain(self._db, work.schedule_id), MAX_DEPENDANTS + 1):
+        for schedule_id in (each.schedule_id for each in down_chain(self._db, work.schedule_id)):
             if selection.schedule_id in {None, schedule_id}:
                 narrowed = dataclasses.replace(
                     selection, schedule_id=schedule_id, namespaces=frozenset({work.namespace})
@@ -91,10 +90,3 @@ def _record_run_by(db: sqlite3.Connection, action: ActionForm) -> Run | SkipRang
     if schedule is None or first_ms is None:
         return None
     return queries.run_or_skip_at(db, schedule.schedule_id, first_ms)
-
-
-def _ids_down_chain(db: sqlite3.Connection, schedule_id: str) -> Iterator[str]:
-    yield schedule_id
-    if (schedule := queries.schedule(db, schedule_id)) is not None:
-        for dependant_id in nearby_runs.dependants(db, *schedule.spec.full_name):
-            yield from _ids_down_chain(db, dependant_id)

@@ -7,7 +7,7 @@ as doubt.
 
 import sqlite3
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -474,6 +474,15 @@ def _find_started_dependants(db: sqlite3.Connection, upstream: Schedule, due_ms:
         started.append(dependant)
         waiting += nearby_runs.dependants(db, *dependant.spec.full_name)
     return started, bool(waiting)
+
+
+def down_chain(db: sqlite3.Connection, schedule_id: str) -> Iterator[Schedule]:
+    """Yield a schedule, and then up to `MAX_DEPENDANTS` of its direct and indirect dependants, nearest first."""
+    waiting = deque([schedule_id])
+    for _ in range(1 + MAX_DEPENDANTS):
+        if waiting and (schedule := queries.schedule(db, waiting.popleft())) is not None:
+            yield schedule
+            waiting += nearby_runs.dependants(db, *schedule.spec.full_name)
 
 
 def _if_since(at_ms: int | None, since_ms: int) -> int | None:

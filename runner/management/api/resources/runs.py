@@ -40,7 +40,7 @@ from fencepost.runner.checkpoint.apply.overlap import concurrency_limit, queued_
 from fencepost.runner.checkpoint.apply.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
-from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Event, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.coverage import is_from_backup
@@ -313,44 +313,55 @@ def show_run(
         Problem: 404: there is no such run, or it is not of the principal's namespaces.
     """
     run = visible_run(db, principal, run_id)
-    events = [
-        event_form(event, (run.namespace, run.schedule), with_evidence=may_read_output(principal, run))
-        for event in queries.events(db, run_id=run_id, limit=MAX_ROWS + 1)
-    ]
-    attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
-    commit = Commit.read_only(db, 0, version)
-    will_retry = is_retried_once_attested(commit, run)
+    events = queries.events(db, run_id=run_id, limit=MAX_ROWS + 1)
     waiting = read_waiting_reason(db, run, diagnose)
-    is_finished = run.state in TERMINAL  # a later edit did not decide its result
-    idempotent = run.idempotent if is_finished else effective_idempotent(run, commit.cache.schedule_of(run).spec)
-    effective = replace(run, idempotent=idempotent)
-    form = show_form(effective, attempts, events, waiting, zones[run.schedule_id], will_retry=will_retry)
-    form = replace(form, idempotent=UNSET if idempotent is None else idempotent, period=explained_period(commit, run))
+    form = run_details(Commit.read_only(db, 0, version), principal, run, events, is_running, waiting)
     item = describe_if_outstanding(db, run, is_running, version)
-    form = replace(form, outstanding=with_arguments(db, principal, item) if item else UNSET)
-    if len(events) > MAX_ROWS:
-        form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
-    form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
-    if is_running(queries.head(db), run_id, queries.attempts(db, run_id)):
+    return replace(form, outstanding=with_arguments(db, principal, item) if item else UNSET)
+
+
+def run_details(
+    commit: Commit,
+    principal: Principal,
+    run: Run,
+    events: Sequence[Event],
+    is_running: IsStillRunning,
+    waiting: WaitingForm | None = None,
+) -> ShowForm:
+    """Return a run's details with these events, but without `outstanding`."""
+    db, schedule, stored = commit.cache.db, commit.cache.schedule_of(run), commit.cache.attempts(run.run_id)
+    has_evidence = may_read_output(principal, run)
+    shown = [event_form(each, (run.namespace, run.schedule), with_evidence=has_evidence) for each in events[:MAX_ROWS]]
+    attempts = redact_output(principal, run, stored)
+    will_retry = is_retried_once_attested(commit, run)
+    is_finished = run.state in TERMINAL  # a later edit did not decide its result
+    idempotent = run.idempotent if is_finished else effective_idempotent(run, schedule.spec)
+    effective, zone = replace(run, idempotent=idempotent), timezones(db, {run.schedule_id})[run.schedule_id]
+    form = with_cancelled_work(show_form(effective, attempts, shown, waiting, zone, will_retry=will_retry), db, run)
+    form = replace(
+        form,
+        idempotent=UNSET if idempotent is None else idempotent,
+        period=explained_period(commit, run),
+        has_older_events=len(events) > MAX_ROWS or UNSET,
+        maybe_delivered=may_have_been_delivered(db, run),
+        never_launched=never_launched(commit.head, stored) or UNSET,
+        resolution=resolution_form(run, with_reason=has_evidence),
+        definition_changed=has_earlier_definition(commit, run) or UNSET,
+        pool_queue=next(iter(uncounted_queues(db, attempts).values()), UNSET),
+        restored=is_from_backup(db, commit.head, run, stored) or UNSET,
+    )
+    if is_running(commit.head, run.run_id, stored):
         form = as_still_running(form, attempts)
-    if never_launched(queries.head(db), queries.attempts(db, run_id)):
-        form = replace(form, never_launched=True)
-    form = replace(form, resolution=resolution_form(run, with_reason=may_read_output(principal, run)))
-    if has_earlier_definition(commit, run):
-        form = replace(form, definition_changed=True)
     if not will_retry:  # a retry keeps the overlap slot
         form = replace(form, queued=queued_behind(commit, run) or UNSET)
-    form = replace(form, pool_queue=next(iter(uncounted_queues(db, attempts).values()), UNSET))
-    if run.state in TERMINAL and run.state is not RunState.SUCCEEDED:
+    if not is_finished:
+        return form
+    if run.state is not RunState.SUCCEEDED:
         doubt, awaited = examine_run(db, run)
         form = replace(
             form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET, awaits_run=awaited or UNSET
         )
-    if run.state in TERMINAL:
-        form = replace(form, mark=str(mark_of_run(commit, run)))
-    if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
-        form = replace(form, dependants=dependants)
-    return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
+    return replace(form, mark=str(mark_of_run(commit, run)), dependants=dependants_of_rerun(commit, run) or UNSET)
 
 
 def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget) -> WaitingForm | None:

@@ -1,0 +1,118 @@
+"""Describes an item that awaits a decision, and names the group that one answer may cover."""
+
+import sqlite3
+from collections.abc import Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.decisions import Cause, DecisionForm
+from fencepost.models.queries import MAX_ROWS
+from fencepost.models.runs import ShowForm
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.outstanding import key_of
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.advice import outstanding
+from fencepost.runner.management.advice.ports import IsStillRunning
+from fencepost.runner.management.api.outstanding_params import with_params
+from fencepost.runner.management.api.permissions import may_read_arguments
+from fencepost.runner.management.api.resources.runs import run_details
+from fencepost.runner.management.forms.runs import range_form
+from fencepost.worker.protocol import TaskTarget
+
+
+@dataclass(frozen=True, slots=True)
+class Describer:
+    """Describes items for one caller."""
+
+    principal: Principal
+    is_running: IsStillRunning
+    is_brief: bool
+
+    def describe(self, commit: Commit, record: Run | SkipRange, cause: Cause) -> DecisionForm:
+        db, (schedule,) = commit.cache.db, commit.cache.load_schedules([record.schedule_id])
+        form = _identify(db, schedule, record, cause)
+        if self.is_brief:
+            return form
+        advice = with_params(db, self.principal, outstanding.describe(db, record, self.is_running, commit.version))
+        if_outstanding = advice if is_outstanding(record) else UNSET
+        if isinstance(record, SkipRange):
+            skip = replace(range_form(record, schedule.spec.timezone), outstanding=if_outstanding)
+            group = _digest(record.schedule_id, record.reason, cause == "contradicted")
+            return replace(form, group=group, advice=advice, skip=skip)
+        events = queries.notable_events(db, record.run_id, MAX_ROWS + 1)
+        run = run_details(commit, self.principal, record, events, self.is_running)
+        run = replace(run, outstanding=if_outstanding, pool_queue=UNSET)  # counting a queue takes a search of its own
+        group = _digest(run.errors, _work_of(form, run), _risks_of(run))
+        return replace(
+            form, group=group, errors=tuple(run.errors), advice=advice, run=run, call=self._call_of(db, schedule)
+        )
+
+    def _call_of(self, db: sqlite3.Connection, schedule: Schedule) -> TaskTarget | None:
+        if not schedule.spec.is_job or not may_read_arguments(self.principal, schedule.spec):
+            return None
+        target = queries.verified_target(db, schedule.schedule_id, schedule.digest)
+        return target if isinstance(target, TaskTarget) else None
+
+
+def _identify(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, cause: Cause) -> DecisionForm:
+    spec, at = schedule.spec, format_timestamp(key_of(record).at_ms)
+    run = record if isinstance(record, Run) else None
+    return DecisionForm(
+        cause=cause,
+        namespace=spec.namespace,
+        schedule=None if spec.is_job else spec.name,
+        job_id=job_id(spec.name) if spec.is_job else None,
+        task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
+        endpoint=run.endpoint if run else spec.delivery_endpoint,
+        run_id=run.run_id if run else None,
+        at=at,
+        until=format_timestamp(record.last_ms) if isinstance(record, SkipRange) else at,
+        count=record.count if isinstance(record, SkipRange) else 1,
+        state=(run.state if run else RunState.SKIPPED).value,
+        reason=record.reason,
+        revision=max(record.revision, record.resolved_revision or 0),
+        upstreams=tuple(_upstreams_of(db, schedule)),
+    )
+
+
+def _upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[str]:
+    while (upstream := coverage.upstream_of(db, schedule)) is not None:
+        yield upstream.spec.qualified_name
+        schedule = upstream
+
+
+def _work_of(item: DecisionForm, run: ShowForm) -> object:
+    """Return what the runs of a group execute. The schedules of one task can share a group, as its jobs do."""
+    if item.job_id is not None:
+        return "jobs", item.namespace, item.task, item.endpoint
+    # Among thousands of rows, the one that another run may already have paid would be overlooked.
+    may_share_work = run.scheduled_for is None or any(each.is_about_other_runs for each in run.reasons or ())
+    if may_share_work or not (item.task or item.endpoint):
+        return run.schedule_id
+    return "schedules", item.namespace, item.task, item.endpoint
+
+
+def _risks_of(run: ShowForm) -> object:
+    """Return everything besides the errors that a person must weigh, or that changes what an answer does."""
+    latest_request = next((each.op for each in run.events if each.op in {"cancel", "rerun", "redeliver"}), None)
+    return {
+        "state": (run.state, run.reason),
+        "cautions": sorted({each.code for each in run.reasons or ()}),
+        "dependants": sorted({(each.starts, each.is_newer) for each in run.dependants or ()}),
+        "idempotent": run.idempotent is True,
+        "overrides": (bool(run.may_be_complete), bool(run.restored), any(each.retry_excluded for each in run.attempts)),
+        "is_cancelled": latest_request == "cancel",
+        "resolution": (run.resolution.outcome, run.resolution.contradiction) if run.resolution else None,
+    }
+
+
+def _digest(*parts: object) -> str:
+    return sha256(msgspec.json.encode(parts)).hexdigest()[:16]
