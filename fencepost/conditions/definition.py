@@ -91,6 +91,7 @@ class Finding(Struct, frozen=True, gc=False):
         was_late: if this outstanding work was late before it ended.
         since_ms: when it began, if the checkpoint shows that. Its page then does not wait for a new owner to time it.
         at: when it last happened; None for a lasting state.
+        since: when it first happened, if the status shows that. Pages do not depend on it.
         summary: replaces `cause` on a terminal, if it has a line of its own.
         awaits_decision: `fencepost recover` asks about it.
         pages_daily: it pages at most once a day, however it grows, and also if it ends and returns.
@@ -119,6 +120,7 @@ class Finding(Struct, frozen=True, gc=False):
     since_ms: int | None = None
     is_restored: bool = False
     at: str | None = None
+    since: str | None = None
     summary: str = ""
     awaits_decision: bool = False
     shorter_details: Callable[[], Iterable[str]] = tuple

@@ -80,6 +80,7 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             run_id=each.run_id,
             exception=_exception(jobs[0]) if jobs[0].run_id == each.run_id else None,
             began=each.since,
+            since=each.since,
             at=_latest_end(jobs),
             awaits_decision=(each.namespace, each.task) in by_task or "unsuccessful_jobs" in status.truncated,
         )

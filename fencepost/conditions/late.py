@@ -48,6 +48,7 @@ def _late(status: StatusForm) -> Iterator[Finding]:
             schedule_id=group.schedule_id,
             upstream=group.upstream,
             at=group.latest,
+            since=group.since,
             # The count would miss an occurrence that replaces a finished one.
             size=round(datetime.fromisoformat(group.latest).timestamp() * 1000),
             pages_daily=group.is_by_default,

@@ -50,7 +50,7 @@ def _no_owner(status: StatusForm) -> Iterator[Finding]:
 def _frozen(status: StatusForm) -> Iterator[Finding]:
     if (frozen := status.frozen) and status.rollback is None:
         reason = f" ({frozen.because})" if frozen.because else ""
-        yield Finding(f"Frozen since {frozen.since} by {frozen.by}{reason}: no new runs start.")
+        yield Finding(f"Frozen since {frozen.since} by {frozen.by}{reason}: no new runs start.", since=frozen.since)
 
 
 @catalog.define(

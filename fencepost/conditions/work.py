@@ -88,6 +88,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 detail=f"List waiting runs with `fencepost runs --namespace {each.namespace} --state Pending`, and see"
                 f" {cite('docs/incidents/troubleshooting.md#work-that-cannot-start')}.",
                 example=each.example,
+                since=each.since,
                 size=each.schedules,
                 names=f"{health.stranded_name(each)}{absent}",
             )
@@ -120,6 +121,7 @@ def _long_wait(status: StatusForm) -> Iterator[Finding]:
                 count=count,
                 explained_by=causes,
                 example=each.example,
+                since=each.since,
             )
 
 
@@ -133,7 +135,7 @@ def _long_wait(status: StatusForm) -> Iterator[Finding]:
 def _overloaded(status: StatusForm) -> Iterator[Finding]:
     for name, since in (status.overloaded or {}).items():
         cause = "Overloaded namespaces: {}. Their runs start late or are skipped."
-        yield Finding(cause, namespace=name, label=f"{name} (since {since})")
+        yield Finding(cause, namespace=name, label=f"{name} (since {since})", since=since)
 
 
 @catalog.define(

@@ -1,6 +1,7 @@
 """Conditions of workers and pools."""
 
 from collections.abc import Iterator
+from datetime import datetime, timedelta
 from typing import Final
 
 from msgspec.structs import replace
@@ -69,10 +70,12 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
         next_step = Message(
             "Restart the worker, and see ", unknown_runs(), f". If its host is lost, see {cite('docs/recovery.md')}."
         )
-    labels = {}
+    labels, last_seen = {}, {}
     for name, instances in health.workers_by_credential(status).items():
         if all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances):
-            labels[name] = f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
+            silent_s = min(worker.last_contact_s for worker in instances)
+            labels[name] = f"{name} ({format_duration(silent_s)})"
+            last_seen[name] = _before(status.checked_at or status.now, silent_s)
     labels |= {name: name for name in status.missing or ()}
     for name, label in labels.items():
         if name not in cut_off:
@@ -81,6 +84,7 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
                 name,
                 next_step=next_step,
                 label=label,
+                since=last_seen.get(name),
                 explained_by=holding.get(name, ()),
                 detail=health.describe_stranded(each for each in status.stranded or () if name in each.absent_workers),
             )
@@ -270,6 +274,10 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
             example=waiting[0].example if waiting else "",
             detail=health.describe_stranded(waiting),
         )
+
+
+def _before(at: str, seconds: float) -> str:
+    return (datetime.fromisoformat(at) - timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def _unseen_hint(status: StatusForm) -> str:

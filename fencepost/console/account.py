@@ -110,6 +110,23 @@ class Account:
         self._is_late = False
         return Fetched(value, requested_ms, next_page=result.next_page, stale=result.stale_index is not None)
 
+    async def fetch_once(self, call: Read[T], key: FormKey) -> Fetched[T]:
+        """Like `fetch`, but a form that is sent again gets the response that it got before.
+
+        A bulk action changes what its own query selects. Only with the same page does it send the same batch, whose
+        stored result is the true one.
+        """
+        entry = self._cache.setdefault((key.text, b""), _CacheEntry())
+        entry.used_s = self.client.mono_s()
+        if entry.version == call.target:
+            return entry.fetched
+        fetched = await self.fetch(call)
+        if fetched.value is None or fetched.stale:
+            return fetched
+        if entry.version != call.target:  # else a concurrent copy of the form has its page already
+            entry.fetched, entry.version = fetched, call.target
+        return entry.fetched
+
     async def change(self, call: Change[T], key: FormKey, because: str) -> Result[T]:
         """Send a change; raises Failure if it was definitely not done, Uncertain if it may have been."""
         call = call.with_query(because=because or None)

@@ -98,11 +98,16 @@ class BulkRun:
         counts = {"states": self.states, "left": self.left, "warnings": self.warnings, "commands": self.commands}
         return {**self._form, **position, **{name: json.dumps(each) for name, each in counts.items()}}
 
+    @property
+    def may_lack_batch(self) -> bool:
+        """Whether the counts fall short after a lost reply. A console that has restarted cannot repeat that batch."""
+        return "lost_reply" in self._form and str(self.states.total()) != self._form.get("total")
+
     async def advance(self, key: FormKey, account: Account) -> bool:
         """Send the unconfirmed batch or the next page, and return whether more follow. Raises Failure or Uncertain."""
         if not self._batch:
             selection = selection_of(self._action, self._form)
-            fetched = await account.fetch(selection.with_query(after=self._after))
+            fetched = await account.fetch_once(selection.with_query(after=self._after), key)
             if fetched.value is None or fetched.stale:
                 raise Failure(fetched.error or "No owner is reachable.")
             page = fetched.value

@@ -68,7 +68,8 @@ def findings(
     unknown_runs = unknown_runs or sum(each.finding.count for each in of_hosts)
     has_others = any(each.name not in OWN_HEADLINE for each in problems)
     if unknown_runs or has_others:
-        count, noun = (len(problems), "problem") if has_others else (unknown_runs, "run")
+        rows = len(problems) + bool(stopped_runs)  # the stopped runs share a row
+        count, noun = (rows, "problem") if has_others else (unknown_runs, "run")
         note = "No run is retried while its outcome is unknown." if unknown_runs else ""
         title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
         yield Finding("human", title, note)

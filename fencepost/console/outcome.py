@@ -121,6 +121,8 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
 def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key: FormKey) -> Outcome:
     warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
     warnings += [f"Warning: {describe_doubt(run.in_doubt)}."] if run.in_doubt else []
+    if run.may_lack_batch:
+        warnings.append(f"A reply was lost, so more may have been {_PARTICIPLES[action.verb]} than this count shows.")
     left = [f"{count} left: {reason}." for reason, count in run.left.most_common() if reason != NOT_PREVIEWED.message]
     if others := run.left[NOT_PREVIEWED.message]:  # these are not part of the total in `progress`
         left.append(f"The preview left out {plural(others, 'other run')}.")

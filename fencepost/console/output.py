@@ -15,6 +15,7 @@ from fencepost.console.causes import Cause
 from fencepost.console.context import PageContext
 from fencepost.errors import Failure
 from fencepost.models.calls import Read
+from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.runs import OutputForm
 from fencepost.models.wording import failure_line
 
@@ -112,7 +113,7 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
 
 
 async def fetch_failure_lines(
-    ctx: PageContext, runs: Sequence[AnyRun | Cause], limit: int = MAX_FAILURE_LINES
+    ctx: PageContext, runs: Sequence[AnyRun | Cause | OutstandingForm], limit: int = MAX_FAILURE_LINES
 ) -> dict[str, str]:
     """Fetch the first `limit` failed runs and return the last line of each one's stored output, by run ID."""
     failed = [run.run_id for run in runs if run.state == "Failed" and run.run_id][:limit]

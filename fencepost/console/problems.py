@@ -12,6 +12,7 @@ from fencepost.conditions import summarize, voters, workers
 from fencepost.conditions.definition import Condition, Link, join, parts_of
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.titles import title_of
+from fencepost.console.times import parse_time
 
 MAX_ROWS_PER_TYPE: Final = 10
 """Further causes share a row, so that they cannot push another type off the screen."""
@@ -70,6 +71,12 @@ class Problem(Incident):
         return plural(count, _UNITS[self.name]) if self.name in _UNITS else f"{count:,}"
 
     @property
+    def since(self) -> str | None:
+        """When it began; None unless that is known of every cause."""
+        times = [each.finding.since or (each.finding.at if _is_one_event(each) else None) for each in self.causes]
+        return min(filter(None, times), key=parse_time) if all(times) else None
+
+    @property
     def message(self) -> Sequence[str | Link]:
         """What is wrong, with the advice."""
         if self._is_about_one_run:
@@ -108,6 +115,11 @@ class Problem(Incident):
     @property
     def _is_about_one_run(self) -> bool:
         return self.name == "unhealthy_schedules" and len(self.causes) == 1 and bool(self.causes[0].finding.run_id)
+
+
+def _is_one_event(condition: Condition) -> bool:
+    """One schedule may have failed many times, so only a count of runs or jobs shows that."""
+    return condition.finding.count == 1 and _UNITS.get(condition.name) in {"run", "job"}
 
 
 def fold_conditions(conditions: Sequence[Condition]) -> list[Problem]:

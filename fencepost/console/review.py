@@ -138,10 +138,6 @@ class Question:
             return "To repeat it, open the run."
         return None
 
-    @property
-    def partly_advice(self) -> str:
-        return "" if self.run is None else review.describe_partly(self.run)
-
 
 async def with_details(question: Question, fetch: Fetch) -> Question:
     """Add the job and what concerns other runs to an open question. IDs alone do not show which effects to check."""

@@ -21,6 +21,8 @@ HEIGHT: Final = 96
 MIN_HEIGHT: Final = 5
 """Keeps one failure visible among thousands of successes."""
 HOUR_S: Final = 3_600
+MAX_LIVE_RUNS: Final = 10_000
+"""With fewer retained runs, the chart is counted again after each change, so that it agrees with the rows beside it."""
 
 
 class Range(NamedTuple):
@@ -112,6 +114,7 @@ class Chart:
     bars: list[Bar]
     scale: int
     totals: list[Figure]
+    is_live: bool
 
 
 def problem_times(conditions: Sequence[Condition]) -> list[str]:
@@ -147,7 +150,9 @@ async def load_chart(
     until = f"{ctx.now:%Y-%m-%dT%H}:59:59Z"
     limit = chosen.bars + HOUR_S // chosen.bar_s
     call = api.history(until=until, span_s=chosen.bar_s, limit=limit, namespace=namespace, task=task)
-    fetched = await ctx.read(call.with_query(by_failure=True), fresh_s=chosen.refresh_s)
+    status = (await ctx.read(api.status())).value
+    revision = status.revision if status and sum(status.runs.values()) < MAX_LIVE_RUNS else None
+    fetched = await ctx.read(call.with_query(by_failure=True), fresh_s=chosen.refresh_s, version=revision)
     # A response says nothing about the periods that began after it.
     begun = [span for span in fetched.rows if _unix_ms(parse_time(span.at)) <= (fetched.at_ms or 0)]
     spans = begun[-chosen.bars :]
@@ -161,6 +166,7 @@ async def load_chart(
         bars=[_build_bar(span, chosen, scale, "jobs" if task else "runs", list_query) for span in spans],
         scale=scale,
         totals=list(count_outcomes(spans)),
+        is_live=revision is not None,
     )
 
 

@@ -51,6 +51,7 @@ HEADERS: Final = {
     "Referrer-Policy": "same-origin",  # with no-referrer, forms would lack their Origin
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
+    "Console-Reply": "true",  # by which the script tells a reply from a proxy's error page
 }
 _CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # static URLs contain a content hash
 _URL_SAFE: Final = "/?&=%:+,~"

@@ -9,6 +9,7 @@ from fencepost.client import api
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.models.queries import MAX_ROWS
+from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.tasks import TaskForm, worst_first
 
 CHART_HEIGHT: Final = 24
@@ -35,6 +36,8 @@ async def load_tasks(ctx: PageContext, namespace: str | None = None) -> Fetched[
 def task_url(task: TaskForm, state: str | None = None, *, is_finished: bool = False) -> str:
     """Return the path of the list of a task's jobs, or of those that one of its figures counts."""
     query = {"namespace": task.namespace, "task": task.task, "state": state, "ended_since": is_finished and task.since}
+    if state in RESOLVABLE:
+        query["unresolved"] = "true"  # a resolved job counts only as resolved
     return "jobs?" + urlencode({name: value for name, value in query.items() if value})
 
 

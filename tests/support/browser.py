@@ -31,11 +31,18 @@ async def browser() -> AsyncIterator[Any]:
 
 @asynccontextmanager
 async def page(
-    chromium: Any, url: str, *, width: int = 1280, dark: bool = False, **context_options: Any
+    chromium: Any,
+    url: str,
+    *,
+    width: int = 1280,
+    dark: bool = False,
+    expected_errors: tuple[str, ...] = (),
+    **context_options: Any,
 ) -> AsyncIterator[Any]:
     """Yield a page in a new, signed-out browser context.
 
-    Fails on a Content Security Policy violation, a request to another host, or a script or console error.
+    Fails on a Content Security Policy violation, a request to another host, or a script or console error that
+    contains none of `expected_errors`.
     """
     size = {"width": width, "height": SIZES.get(width, 800)}
     scheme = "dark" if dark else "light"
@@ -52,6 +59,7 @@ async def page(
         reported += await found.evaluate("window.reported ?? []")
     finally:
         await context.close()
+    reported = [each for each in reported if not any(text in each for text in expected_errors)]
     assert not reported, reported
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 from urllib.parse import urlencode
@@ -39,7 +40,9 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
         _load_task_table(ctx, filters),
         _load_task_chart(ctx),
     )
-    kept = {**filters, "range": ctx.param("range")}
+    if ctx.param("unresolved") and newest.value is not None:  # the API has no such filter
+        newest = replace(newest, value=[job for job in newest.rows if not job.resolution])
+    kept = {**filters, "range": ctx.param("range"), "unresolved": ctx.param("unresolved")}
     return {
         **table,
         "chart": chart,

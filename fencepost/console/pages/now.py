@@ -76,16 +76,19 @@ async def _load_problems(ctx: PageContext) -> PageData:
     if status:
         times += [*problem_times(find_conditions(status)), *(each.at for each in status.outstanding)]
     retrying = find_of_type(WORK_RETRYING, status, present=()) if status else []
+    outstanding = upstreams_first(await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else []
     return {
         "chart": await load_chart(ctx, times),
         "undecided": undecided,
         "max_undecided": MAX_OUTSTANDING,
         "stopped": stopped,
+        "stopped_since": min(map(ended_at, stopped), default=None),
         "stopped_at": max(map(ended_at, stopped), default=None),
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
         "unfinished": await ctx.count_unfinished() if status and status.outstanding else "",
-        "outstanding": upstreams_first(await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else [],
+        "outstanding": outstanding,
+        "outstanding_errors": await fetch_failure_lines(ctx, outstanding),
         "outstanding_count": sum(status.outstanding_counts.values()) if status else 0,
         "unknown": unknown,
         "held": held,

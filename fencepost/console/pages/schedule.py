@@ -73,7 +73,11 @@ async def _load_outstanding(ctx: PageContext, full_name: str, status: StatusForm
         return {"outstanding": []}
     call = api.runs(schedule=full_name, limit=MAX_OUTSTANDING).with_query(outstanding=True)
     unfinished, listed = await ctx.count_unfinished(call), await ctx.search(call, fresh_s=FRESH_S)
-    return {"outstanding": [row.outstanding for row in listed.rows if row.outstanding], "unfinished": unfinished}
+    return {
+        "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
+        "outstanding_errors": await fetch_failure_lines(ctx, listed.rows),
+        "unfinished": unfinished,
+    }
 
 
 async def _load_definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:

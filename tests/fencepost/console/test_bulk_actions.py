@@ -128,11 +128,9 @@ async def test_the_jobs_page_searches_past_pages_without_a_match(shop, monkeypat
     assert 'rel="next"' not in scheduled + none
 
 
-async def confirm(window, url, button, choice=None):
+async def confirm(window, url, button):
     await window.goto(url)
     await window.click(f"text={button}")
-    if choice:
-        await window.locator("#choices li", has_text=choice).filter(has_not_text="ruled out").locator("input").click()
     await window.fill("#question input[name=because]", "the bank is back")
     await window.keyboard.press("Enter")
 
@@ -151,7 +149,7 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
     async with serve(shop) as site, browser() as chromium, page(chromium, site.url) as window:
         await browser_sign_in(window, site.url)
         failed = f"{site.url}jobs?state=Failed&namespace=shop&task=charge"
-        await confirm(window, failed, "Rerun all", "5 left out")
+        await confirm(window, failed, "Rerun all")
         await window.wait_for_selector("#question >> text=Queued 2 of 5 for rerun …")
         assert await accessibility_violations(window) == []
         await window.click("#question >> text=Stop")
@@ -160,7 +158,7 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
                 gate.release()
         await window.click("nav >> text=Pending")
         assert states(shop, shop.failed) == ["Pending"] * 4 + ["Failed"]
-        await confirm(window, failed, "Rerun all", "1 left out")
+        await confirm(window, failed, "Rerun all")
         await window.wait_for_selector("#question >> text=Queued 1 of 1 for rerun.")
         await confirm(window, f"{site.url}jobs?state=Scheduled", "Cancel all")
         await window.wait_for_selector("#question >> text=Cancelled 3 of 3.")

@@ -48,11 +48,11 @@ async def test_each_problem_is_a_row_with_a_count_an_age_and_one_button():
         needs = (await (await site.sign_in()).text()).partition('id="needs"')[2].partition("</section>")[0]
         cells = [each.partition("</details>")[2] for each in needs.split('<li class="problem">')[1:]]
         assert [words(each) for each in cells] == [
-            "12 jobs 0 s ago Rerun …",
-            "2 jobs 0 s ago Was it done?",
-            "1 run 20 min 40 s ago What to do",
-            "1 run 31 min 33 s ago What to do",
-            "1 schedule 1 h 12 min ago Show the run",
+            "12 jobs latest 0 s ago Rerun …",
+            "2 jobs latest 0 s ago Was it done?",
+            "1 run began 20 min 40 s ago What to do",
+            "1 run began 31 min 33 s ago What to do",
+            "1 schedule latest 1 h 12 min ago Show the run",
             "1 ongoing Cluster",
         ]
         for row, work in zip(cells[2:4], ("media/transcode", "ops/nightly-backup"), strict=True):

@@ -298,7 +298,10 @@ async def test_a_form_that_is_sent_twice_reruns_nothing_twice_and_does_not_deny_
         dialog = await tick(site, await site.get(DIALOG), BUSY)
         await confirm(site, dialog, typed_count="15")
         mail.fail("mail-0")
-        assert "may already have been rerun" in await confirm(site, dialog, typed_count="15")
+        assert "Queued 15 of 15" in await confirm(site, dialog, typed_count="15")
+    async with serve(mail.work) as restarted:
+        await restarted.sign_in()
+        assert "may already have been rerun" in await confirm(restarted, dialog, typed_count="15")
     assert mail.deliver() == dict.fromkeys(TEMPORARY[1:], 1)
 
 

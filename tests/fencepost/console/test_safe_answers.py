@@ -157,7 +157,7 @@ async def test_a_stopped_run_of_any_age_needs_action_after_a_later_success():
         await site.sign_in()
         text = await site.get()
     assert "1 run stopped without a result" in section(text, "verdict")
-    assert re.search("demo/payout.* 1 run 3 d ago Was it done?", section(text, "needs"))
+    assert re.search("demo/payout.* 1 run began 3 d ago Was it done?", section(text, "needs"))
 
 
 async def test_cancelled_work_shows_why_and_a_slip_does_not_run_it():
