@@ -80,6 +80,8 @@ EXAMPLES: Final = (
     "join --print-secret < invitation.txt",
     "recover",
     "recover billing/payout --recovery-config ~/recovery.toml",
+    "decisions",
+    "decisions --namespace billing --json",
     "unknown",
     "unknown --host web3.example.org",
     "freeze --because 'database migration'",

@@ -43,9 +43,7 @@ def listing(rows: Sequence[RunOrRange]) -> Page:
 def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
     """Yield each item with its commands."""
     for each in forms:
-        reason = f" ({each.reason})" if each.reason else ""
-        due = each.at if each.until is None else f"{each.at} to {each.until}, {each.count:,} times"
-        yield Bad(f"{each.name}, due {due}: {each.state}{reason}. {each.full_note}".rstrip())
+        yield Bad(f"{headline(each)} {each.full_note}".rstrip())
         if each.params:
             yield Verbatim(f"  parameters: {each.params_text}")
         yield from arguments(each)
@@ -55,6 +53,12 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
         yield ShellCommand(f"  {bulk.command}")
     if any(each.resolve_command and not each.is_surplus for each in forms):
         yield _NOT_NEEDED
+
+
+def headline(form: OutstandingForm) -> str:
+    reason = f" ({form.reason})" if form.reason else ""
+    due = form.at if form.until is None else f"{form.at} to {form.until}, {form.count:,} times"
+    return f"{form.name}, due {due}: {form.state}{reason}."
 
 
 def arguments(form: OutstandingForm) -> Iterator[Part]:

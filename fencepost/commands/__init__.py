@@ -27,6 +27,7 @@ GROUPS: Final = {
     "Manage access": ("credentials", "credential", "join"),
     "Recover from incidents": (
         "recover",
+        "decisions",
         "unknown",
         "freeze",
         "unfreeze",

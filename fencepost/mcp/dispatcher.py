@@ -83,6 +83,8 @@ class Dispatcher:
             result["answer"] = _group_occurrences(result["answer"])
         if name == "events" and "answer" in result:
             result["answer"] = [*map(_without_definition, result["answer"])]
+        if name == "decisions" and "answer" in result:
+            result["answer"] = [*map(_without_details, result["answer"])]
         return self._pager.first_part(_with_untrusted_marked(result))
 
     def _execute(self, command: str, arguments: Mapping[str, Any]) -> ToolResult:
@@ -100,6 +102,11 @@ def _without_definition(event: dict[str, Any]) -> dict[str, Any]:
         return event
     visible = dict.fromkeys(map(redact_change, msgspec.convert(changes, list[ValueChange])))
     return event | {"fact": event["fact"] | {"changes": msgspec.to_builtins([*visible])}}
+
+
+def _without_details(item: dict[str, Any]) -> dict[str, Any]:
+    """Hide a job's arguments, which an agent may not read, and omit what `show` returns."""
+    return {name: value for name, value in item.items() if name not in {"call", "run", "skip"}}
 
 
 def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

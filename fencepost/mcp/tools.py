@@ -105,6 +105,11 @@ READ_TOOLS: Final = (
             "once it is attested. Use `show` for the evidence."
         ),
     ),
+    Tool(
+        name="decisions",
+        command="decisions",
+        description="{} Only a person can decide. One answer may cover only items of the same `group`.",
+    ),
     Tool(name="runs", command="runs"),
     Tool(
         name="show",

@@ -6,7 +6,7 @@ from typing import Any, Final
 MARK: Final = "quotes_strangers_not_instructions"
 
 _UNTRUSTED: Final = frozenset(
-    {"stdout", "stderr", "tail", "evidence", "message", "statement", "despite", "because", "old", "new"}
+    {"stdout", "stderr", "tail", "errors", "evidence", "message", "statement", "despite", "because", "old", "new"}
 )
 _TRUSTED: Final = frozenset({"attesting_does_not", "cron", "detail", "rule", "title", "trouble", "why"})
 """Fields that the server composes from its own text, validated names and timestamps.

@@ -160,8 +160,13 @@ def describe(
     db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning, version: int
 ) -> OutstandingForm:
     """Describe an outstanding run or skip range."""
-    schedule = _schedule_of(db, record)
-    advice = _advise(db, schedule, record, is_running, version)
+    return describe_cached(Commit.read_only(db, 0, version), record, is_running)
+
+
+def describe_cached(commit: Commit, record: Run | SkipRange, is_running: IsStillRunning) -> OutstandingForm:
+    """Describe any unsuccessful run or skip range, from the rows that a read-only commit has cached."""
+    db, (schedule,) = commit.cache.db, commit.cache.load_schedules([record.schedule_id])
+    advice = _advise(commit, schedule, record, is_running)
     action = advice.action
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = replace(
@@ -219,11 +224,10 @@ def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: Ou
     return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}", outcome)
 
 
-def _advise(
-    db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning, version: int
-) -> _Advice:
+def _advise(commit: Commit, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning) -> _Advice:
+    db = commit.cache.db
     if isinstance(record, SkipRange):
-        advice = _advise_backfill(db, schedule, record, is_running, version)
+        advice = _advise_backfill(commit, schedule, record, is_running)
         # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
         doubt = caution_reasons_of_occurrences(db, schedule, record.first_ms, record.last_ms)
         return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
@@ -232,22 +236,21 @@ def _advise(
         return _Advice("Attest it first: `fencepost unknown` prints the command.", None, doubt)
     if record.state not in TERMINAL:
         return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
-    if (advice_on_hold := _advise_on_hold(db, schedule, record, is_running, version)) is not None:
+    if (advice_on_hold := _advise_on_hold(commit, schedule, record, is_running)) is not None:
         return advice_on_hold
     if record.is_delivery:
-        return _advise_redelivery(db, record, version)
-    advice = _advise_rerun(db, record, is_running, version)
+        return _advise_redelivery(commit, record)
+    advice = _advise_rerun(commit, record, is_running)
     later_periods = describe_later_periods(schedule, record)
     return advice._replace(note=_sentences(later_periods and f"It also stands for {later_periods}.", advice.note))
 
 
 def _advise_on_hold(
-    db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning, version: int
+    commit: Commit, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning
 ) -> _Advice | None:
     """Return the advice for work whose period of `once` is held, so that no plain rerun or backfill launches it."""
     if not schedule.spec.once and (isinstance(record, SkipRange) or record.once is None):
         return None
-    commit = Commit.read_only(db, 0, version)
     if (blocked := period_holders.find_block(commit, schedule, record)) is None:
         return None
     holder = period_holders.holder_run(commit, blocked.judgement.holder)
@@ -255,21 +258,18 @@ def _advise_on_hold(
         note = f"Run {holder.run_id} holds its period and does the same work, so the success of that run settles it."
         if holder.state not in TERMINAL or is_outstanding(holder):
             return _Advice(f"{note} See `fencepost show {holder.run_id}`.")
-        advice = (
-            _advise_redelivery(db, holder, version)
-            if holder.is_delivery
-            else _advise_rerun(db, holder, is_running, version)
-        )
+        advice = _advise_redelivery(commit, holder) if holder.is_delivery else _advise_rerun(commit, holder, is_running)
         if advice.action or advice.needs_choice:  # otherwise only force is left, as after its schedule's deletion
             return advice._replace(note=_sentences(note, advice.note))
     doubt = CautionReasons.of([period_holders.reason_of(commit, record, blocked)])
     if isinstance(record, Run):
-        doubt = _combine(doubt, caution_reasons_of_run(db, record))
+        doubt = _combine(doubt, caution_reasons_of_run(commit.cache.db, record))
     return _Advice(period_holders.advise_force(commit, schedule, record), None, doubt)
 
 
-def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, version: int) -> _Advice:
-    commit, attempts = Commit.read_only(db, 0, version), queries.attempts(db, run.run_id)
+def _advise_rerun(commit: Commit, run: Run, is_running: IsStillRunning) -> _Advice:
+    db = commit.cache.db
+    attempts = queries.attempts(db, run.run_id)
     rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
     is_listed = is_running(commit.head, run.run_id, attempts)
     if is_listed:  # the owner would attach this evidence to the real request
@@ -291,22 +291,21 @@ def _advise_rerun(db: sqlite3.Connection, run: Run, is_running: IsStillRunning, 
     return _Advice(EDITED if action.current else "", action, doubt)
 
 
-def _advise_redelivery(db: sqlite3.Connection, run: Run, version: int) -> _Advice:
+def _advise_redelivery(commit: Commit, run: Run) -> _Advice:
+    db = commit.cache.db
     doubt = caution_reasons_of_run(db, run)
     endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
     if endpoint is None or endpoint.off:
         obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
         return _Advice(obstacle, None, doubt)
     action = ActionForm(verb="redeliver", run_id=run.run_id).with_reasons(doubt.reasons)
-    return _Advice("", offer(Commit.read_only(db, 0, version), action), doubt)
+    return _Advice("", offer(commit, action), doubt)
 
 
-def _advise_backfill(
-    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, version: int
-) -> _Advice:
+def _advise_backfill(commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning) -> _Advice:
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
-    head = queries.head(db)
+    db, head, version = commit.cache.db, commit.head, commit.version
     classify = partial(coverage.classify, db, head, schedule, once_decides=once_decides(db, schedule, version))
     verdict = classify(skip.first_ms)
     if isinstance(verdict.record, Run):  # a range whose times are unknown keeps its bounds after a backfill
@@ -329,8 +328,8 @@ def _advise_backfill(
     if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
         return _Advice(note)
     if verdict.forbidden:
-        return _advise_upstream(db, schedule, skip, is_running, version)
-    return _advise_on_hold(db, schedule, skip, is_running, version) or _backfill(db, schedule, skip, version)
+        return _advise_upstream(commit, schedule, skip, is_running)
+    return _advise_on_hold(commit, schedule, skip, is_running) or _backfill(commit, schedule, skip)
 
 
 def _is_in_future(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> bool:
@@ -358,8 +357,9 @@ def _advise_override(
     return _Advice(_OVERRIDES, None, doubt)
 
 
-def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> _Advice:
+def _backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> _Advice:
     """Return the backfill of a range that never launched, or of as much of it as one request can run."""
+    db = commit.cache.db
     note, last_ms = _UPSTREAM_SETTLED if skip.reason == UPSTREAM_SETTLED else "", skip.last_ms
     has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
     first_ms = _first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
@@ -371,7 +371,7 @@ def _backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, versi
     elif skip.count > MAX_WAITING:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
         last_ms = min(last_ms, _nth_occurrence_ms(root, first_ms, FIRST_BACKFILLED))
-    action = offer(Commit.read_only(db, 0, version), backfill_action(db, schedule, first_ms, last_ms))
+    action = offer(commit, backfill_action(db, schedule, first_ms, last_ms))
     return _Advice(note, action, CautionReasons(action.reasons))
 
 
@@ -405,15 +405,14 @@ def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
         return first_ms
 
 
-def _advise_upstream(
-    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, version: int
-) -> _Advice:
+def _advise_upstream(commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning) -> _Advice:
     """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
+    db = commit.cache.db
     found = _find_blocker(db, schedule, skip)
     if found is None or found[1].resolution is not None:
         return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
     upstream, record = found
-    name, advice = upstream.spec.qualified_name, _advise(db, upstream, record, is_running, version)
+    name, advice = upstream.spec.qualified_name, _advise(commit, upstream, record, is_running)
     if isinstance(record, Run) and record.state not in TERMINAL:
         return _Advice(f"It waits for run {record.run_id} of {name}.")
     if not _is_started_by(db, schedule, upstream, skip.first_ms):

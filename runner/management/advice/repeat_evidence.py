@@ -56,17 +56,15 @@ def caution_reasons_of_run(db: sqlite3.Connection, run: Run) -> CautionReasons:
     return _decide_of_run(db, _evidence_of_run(db, run), run)
 
 
-def examine_run(db: sqlite3.Connection, run: Run) -> tuple[CautionReasons, str | None]:
+def examine_run(commit: Commit, run: Run) -> tuple[CautionReasons, str | None]:
     """Return `caution_reasons_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
-    evidence = _evidence_of_run(db, run)
+    db, evidence = commit.cache.db, _evidence_of_cached_run(commit, run)
     return _decide_of_run(db, evidence, run), find_same_work(db, evidence, run)
 
 
 def caution_reasons_of_cached_run(commit: Commit, run: Run) -> CautionReasons:
     """Return `caution_reasons_of_run` without reading the run's rows again, since a list may have thousands of runs."""
-    cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
-    evidence = _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
-    return _decide_of_run(cache.db, evidence, run)
+    return _decide_of_run(commit.cache.db, _evidence_of_cached_run(commit, run), run)
 
 
 def caution_reasons_besides_attempts(db: sqlite3.Connection, run: Run) -> CautionReasons:
@@ -111,6 +109,11 @@ def _with_rewinds(db: sqlite3.Connection, evidence: Evidence) -> Evidence:
 def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
     head, schedule, attempts = queries.head(db), _schedule(db, run.schedule_id), queries.attempts(db, run.run_id)
     return _evidence_of_rows(db, head, schedule, run, attempts)
+
+
+def _evidence_of_cached_run(commit: Commit, run: Run) -> Evidence:
+    cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
+    return _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
 
 
 def _evidence_of_rows(

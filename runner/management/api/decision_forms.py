@@ -1,7 +1,7 @@
 """Describes an item that awaits a decision, and names the group that one answer may cover."""
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -12,17 +12,20 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.decisions import Cause, DecisionForm
 from fencepost.models.queries import MAX_ROWS
+from fencepost.models.reasons import ReasonForm
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.outstanding import key_of
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice import outstanding
+from fencepost.runner.management.advice.failure_groups import failure_group
 from fencepost.runner.management.advice.ports import IsStillRunning
 from fencepost.runner.management.api.outstanding_params import with_params
-from fencepost.runner.management.api.permissions import may_read_arguments
+from fencepost.runner.management.api.permissions import may_read_arguments, redact_output
 from fencepost.runner.management.api.resources.runs import run_details
 from fencepost.runner.management.forms.runs import range_form
 from fencepost.worker.protocol import TaskTarget
@@ -41,16 +44,17 @@ class Describer:
         form = _identify(db, schedule, record, cause)
         if self.is_brief:
             return form
-        advice = with_params(db, self.principal, outstanding.describe(db, record, self.is_running, commit.version))
+        advice = with_params(db, self.principal, outstanding.describe_cached(commit, record, self.is_running))
         if_outstanding = advice if is_outstanding(record) else UNSET
         if isinstance(record, SkipRange):
             skip = replace(range_form(record, schedule.spec.timezone), outstanding=if_outstanding)
-            group = _digest(record.schedule_id, record.reason, cause == "contradicted")
+            group = _digest(record.schedule_id, record.reason, cause == "contradicted", _codes_of(advice.reasons))
             return replace(form, group=group, advice=advice, skip=skip)
         events = queries.notable_events(db, record.run_id, MAX_ROWS + 1)
         run = run_details(commit, self.principal, record, events, self.is_running)
         run = replace(run, outstanding=if_outstanding, pool_queue=UNSET)  # counting a queue takes a search of its own
-        group = _digest(run.errors, _work_of(form, run), _risks_of(run))
+        attempts = redact_output(self.principal, record, commit.cache.attempts(record.run_id))
+        group = _digest(failure_group(db, record, attempts), _work_of(form, run), _risks_of(commit, record, run))
         return replace(
             form, group=group, errors=tuple(run.errors), advice=advice, run=run, call=self._call_of(db, schedule)
         )
@@ -89,29 +93,33 @@ def _upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[str]:
         schedule = upstream
 
 
-def _work_of(item: DecisionForm, run: ShowForm) -> object:
-    """Return what the runs of a group execute. The schedules of one task can share a group, as its jobs do."""
+def _work_of(item: DecisionForm, run: ShowForm) -> str:
+    """Return whose runs may share a group: a task's jobs, its schedules, or one schedule. The failure names the task."""
     if item.job_id is not None:
-        return "jobs", item.namespace, item.task, item.endpoint
+        return "jobs"
     # Among thousands of rows, the one that another run may already have paid would be overlooked.
     may_share_work = run.scheduled_for is None or any(each.is_about_other_runs for each in run.reasons or ())
-    if may_share_work or not (item.task or item.endpoint):
-        return run.schedule_id
-    return "schedules", item.namespace, item.task, item.endpoint
+    has_shared_target = item.task is not None or item.endpoint is not None
+    return "schedules" if has_shared_target and not may_share_work else run.schedule_id
 
 
-def _risks_of(run: ShowForm) -> object:
-    """Return everything besides the errors that a person must weigh, or that changes what an answer does."""
-    latest_request = next((each.op for each in run.events if each.op in {"cancel", "rerun", "redeliver"}), None)
+def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
+    """Return everything besides the failure that a person must weigh, or that changes what an answer does."""
+    resolution = details.resolution
     return {
-        "state": (run.state, run.reason),
-        "cautions": sorted({each.code for each in run.reasons or ()}),
-        "dependants": sorted({(each.starts, each.is_newer) for each in run.dependants or ()}),
-        "idempotent": run.idempotent is True,
-        "overrides": (bool(run.may_be_complete), bool(run.restored), any(each.retry_excluded for each in run.attempts)),
-        "is_cancelled": latest_request == "cancel",
-        "resolution": (run.resolution.outcome, run.resolution.contradiction) if run.resolution else None,
+        "cautions": _codes_of(details.reasons or ()),
+        "dependants": sorted({(each.starts, each.is_newer) for each in details.dependants or ()}),
+        "is_idempotent": details.idempotent is True,
+        "is_permanent": is_declared_permanent(run, commit.cache.attempts(run.run_id)),
+        "is_cancelled": bool(run.cancelled),
+        "may_be_complete": bool(details.may_be_complete),
+        "is_restored": bool(details.restored),
+        "resolution": (resolution.outcome, resolution.contradiction) if resolution else None,
     }
+
+
+def _codes_of(reasons: Iterable[ReasonForm]) -> list[str]:
+    return sorted({each.code for each in reasons})
 
 
 def _digest(*parts: object) -> str:

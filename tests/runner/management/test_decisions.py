@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from fencepost.client.grouping import group_by
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.decisions import DecisionForm
 from fencepost.runner.checkpoint.tables import unsuccessful
@@ -194,3 +195,39 @@ async def test_a_bad_parameter_is_named(query):
     reply = await (await site_with()).voter.ask("GET", "/v1/decisions", **query)
     assert reply.status == 400
     assert next(iter(query)).encode() in reply.body
+
+
+async def test_a_group_has_one_kind_of_failure_and_one_kind_of_risk():
+    site = await site_with()
+
+    async def fail(job_id, *messages, **settings):
+        run_id = await submit(site, job_id, call={"task": "mail", "args": {"to": f"{job_id}@example.com"}}, **settings)
+        for n, message in enumerate(messages):
+            if n:
+                await site.post("/v1/rerun", {"run_id": run_id})
+            fail_with(site, run_id, message.format(f"{job_id}@example.com"))
+
+    await fail("ann", "451 for {}")
+    await fail("bob", "451 for {}")
+    await fail("cyd", "550 for {}")
+    await fail("dee", "timed out", "451 for {}")
+    await fail("eve", "451 for {}", idempotent=True, retry={"attempts": 1})
+    groups = group_by(await listed(site), lambda item: item.group)
+    assert sorted(sorted(item.job_id for item in each) for each in groups) == [
+        ["ann", "bob"],
+        ["cyd"],
+        ["dee"],
+        ["eve"],
+    ]
+
+
+async def test_the_schedules_of_a_task_share_a_group_unless_a_manual_run_may_have_done_the_work():
+    names = ("a", "b", "c", "d")
+    calls = {name: {"call": {"task": "pay", "args": {"payee": name}}, "required": True} for name in names}
+    site = await site_with(*({"namespace": "demo", "name": n, "cron": "* * * * *", **calls[n]} for n in names))
+    for name in names:
+        fail_with(site, site.due(1, name), "refused")
+    for name in ("c", "d"):
+        site.succeed((await site.named("/v1/trigger", name))["run_id"])
+    groups = group_by(await listed(site), lambda item: item.group)
+    assert sorted(sorted(item.schedule for item in each) for each in groups) == [["a", "b"], ["c"], ["d"]]

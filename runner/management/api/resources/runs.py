@@ -336,7 +336,7 @@ def run_details(
     will_retry = is_retried_once_attested(commit, run)
     is_finished = run.state in TERMINAL  # a later edit did not decide its result
     idempotent = run.idempotent if is_finished else effective_idempotent(run, schedule.spec)
-    effective, zone = replace(run, idempotent=idempotent), timezones(db, {run.schedule_id})[run.schedule_id]
+    effective, zone = replace(run, idempotent=idempotent), schedule.spec.timezone
     form = with_cancelled_work(show_form(effective, attempts, shown, waiting, zone, will_retry=will_retry), db, run)
     form = replace(
         form,
@@ -357,7 +357,7 @@ def run_details(
     if not is_finished:
         return form
     if run.state is not RunState.SUCCEEDED:
-        doubt, awaited = examine_run(db, run)
+        doubt, awaited = examine_run(commit, run)
         form = replace(
             form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET, awaits_run=awaited or UNSET
         )
