@@ -33,6 +33,8 @@ from fencepost.models.resolutions import Decision
 from fencepost.models.runs import DependantForm
 
 NO_SUCH_SCHEDULE: Final = "no_such_schedule"
+NO_RUN: Final = "no_run"
+"""The Python clients' refusal of an outstanding range of skipped occurrences."""
 RERUN_OPTIONS: Final = ("succeeded", "force", "permanent", "current", "may_have_run")
 """The switches that a rerun passes both to its selection and to its batches."""
 EXPECTED_REFUSALS: Final = frozenset(
@@ -51,6 +53,7 @@ class BulkResult:
         matched: the number of runs and jobs that the selection found.
         changed: those for which the request was accepted under this key; in a dry run, those for which it would be.
         left: those that were refused, and the Quiesced runs that a rerun without `state` leaves, each with its `refusal`.
+            An outstanding range of skipped occurrences has the code `no_run`.
     """
 
     key: str

@@ -22,7 +22,8 @@ from fencepost.client.application.change_warnings import log_notes
 from fencepost.client.application.connection_pool import ConnectionPool
 from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.application.errors import WaitTimeout
-from fencepost.client.application.operations import Operations, Status
+from fencepost.client.application.operations import Operations
+from fencepost.client.application.operations.base import Status
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.session_pool import SessionPool
 from fencepost.client.application.task_notes import called_tasks
@@ -51,7 +52,7 @@ _MIN_START_MS: Final = 86_400_000
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _SkippingOperations(Operations):
     """Waits by skipping to the next event, and fails instead of waiting forever."""
 
@@ -64,7 +65,7 @@ class _SkippingOperations(Operations):
         log_notes(invalid_setting_notes(called_tasks(call.body)))
         return applied
 
-    def _poll(
+    def poll(
         self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
     ) -> Steps[Status]:
         clock = self.worker.clock
@@ -73,7 +74,7 @@ class _SkippingOperations(Operations):
         while True:
             yield 0.0
             try:
-                return (yield from Operations._poll(self, call, subject, 0, existed=existed))  # noqa: SLF001 - `super()` fails in a dataclass with slots
+                return (yield from super().poll(call, subject, 0, existed=existed))
             except WaitTimeout as error:
                 existed, events = True, events + 1
                 if clock.now_ms >= until_ms:

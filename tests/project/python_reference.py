@@ -71,6 +71,13 @@ def _signature(name, function):
     parts += map(show, arguments.kwonlyargs, arguments.kw_defaults)
     parts += [f"**{show(arguments.kwarg)}"] if arguments.kwarg else []
     result = "" if node.name == "__init__" else " -> " + ast.unparse(node.returns).strip("'")
+    if (declared := getattr(function, "__signature__", None)) is not None:  # a client's method, annotated with strings
+        result = f" -> {declared.return_annotation}"
+        if arguments.kwarg and arguments.kwarg.arg == "options":
+            listed = {each.arg for each in (*positional, *arguments.kwonlyargs)}
+            options = [each for each in declared.parameters.values() if each.name not in listed]
+            parts[-1:] = [] if "*" in parts else ["*"]
+            parts += [f"{each.name}: {each.annotation} = {each.default}" for each in options]
     line = f"{name}({', '.join(parts)}){result}"
     if len(line) > WIDTH:
         line = "\n".join([f"{name}(", *(f"    {each}," for each in parts), f"){result}"])

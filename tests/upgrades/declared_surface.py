@@ -106,7 +106,7 @@ def worker_settings():
 def python_api(name, value):
     yield f"python {name}"
     if inspect.isclass(value):
-        members = {*vars(value), *inspect.get_annotations(value)}
+        members = {*vars(value), *inspect.get_annotations(value), *getattr(value, "__dataclass_fields__", ())}
         yield from (f"python {name}.{member}" for member in members if not member.startswith("_"))
         if typing.is_typeddict(value):
             return
@@ -143,9 +143,16 @@ def client_api(module, names):
                 yield from (f"python {name}({key}=)" for key in options.__annotations__)
                 yield from (f"python {name}({key} optional)" for key in options.__optional_keys__)
             if not member.startswith("submit"):  # these wrap their result in a job handle
-                result = typing.get_args(result)[-1] if typing.get_args(result) else result
+                result = result_type(result)
                 if inspect.isclass(result) and issubclass(result, msgspec.Struct):
                     yield from attributes(msgspec.inspect.type_info(result), f"python {name}()")
+
+
+def result_type(annotation):
+    """Return the class in `T`, `Iterator[T]`, `Steps[T]` or `Pages[T]`."""
+    while arguments := typing.get_args(annotation):
+        annotation = arguments[0] if typing.get_origin(annotation) is tuple else arguments[-1]
+    return annotation
 
 
 def testing_api(testing):

@@ -83,6 +83,20 @@ def to_timestamp(name: str, moment: object) -> str | None:
     return moment.astimezone(UTC).isoformat(timespec="milliseconds")
 
 
+def to_time_range(since: datetime, until: datetime) -> tuple[str, str]:
+    """Like `to_timestamp`, for two bounds that are both required."""
+    first, last = to_timestamp("since", since), to_timestamp("until", until)
+    if first is None or last is None:
+        raise TypeError("since and until must be datetimes, not None")
+    return first, last
+
+
+def checked_run_id(run_id: str) -> str:
+    if not run_id:
+        raise ValueError("run_id is empty; for skipped occurrences, which have no run, use backfill or resolve_range")
+    return run_id
+
+
 def split_name(schedule: str) -> tuple[str, str]:
     """Split `NAMESPACE/NAME` at the first slash; raise ValueError if either part is empty."""
     namespace, _, name = schedule.partition("/")

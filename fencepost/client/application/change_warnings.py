@@ -10,12 +10,12 @@ from functools import lru_cache
 from typing import Final
 
 from fencepost.client import rerun_dependants
-from fencepost.client.bulk import BulkResult, describe_doubt
+from fencepost.client.bulk import NO_RUN, BulkResult, describe_doubt
 from fencepost.client.formatting import plural
 from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.models.jobs import JobBatchResult, JobChanged
 from fencepost.models.runs import DEFINITION_CHANGED, RunMoved
-from fencepost.models.schedules import ScheduleDeleted, ScheduleSwitched, Triggered
+from fencepost.models.schedules import Backfilled, ScheduleDeleted, ScheduleSwitched, Triggered
 
 MAX_REMEMBERED: Final = 1_024
 """Bounds the memory of the texts that are logged once. A text that was forgotten is logged again."""
@@ -30,6 +30,10 @@ def log_warnings(result: object) -> None:
             log_warnings(submission.job)
     elif isinstance(result, BulkResult):
         _log_bulk_warnings(result)
+    elif isinstance(result, Backfilled) and result.left:
+        first = result.left[0]
+        count = plural(len(result.left), "occurrence")
+        _logger.warning("the backfill left out %s; the first, %s: %s", count, first.scheduled_for, first.why)
     for warning in getattr(result, "warnings", None) or ():
         if isinstance(result, JobChanged):
             _log_once("a job submitted to namespace %s: %s", result.namespace, warning)
@@ -65,6 +69,10 @@ def _log_bulk_warnings(result: BulkResult) -> None:
     obstacles = Counter(each.warning for each in result.changed if each.warning)
     for obstacle, count in obstacles.items():
         _logger.warning("%s cannot start: %s", plural(count, "run"), obstacle)
+    if skipped := [refusal for refusal, _ in result.refusals() if refusal.code == NO_RUN]:
+        _logger.warning(
+            "left out %s; the first: %s", plural(len(skipped), "range of skips", "ranges of skips"), skipped[0].message
+        )
     if result.outdated:
         _logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
     if result.in_doubt:

@@ -1,16 +1,13 @@
 """Encodes one-off jobs, divides them into batches, and decodes each one's result."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from http import HTTPStatus
-from typing import Final, Literal, NamedTuple, TypeVar
-
-from msgspec import Struct
+from typing import Final, NamedTuple
 
 from fencepost.client.application.arguments import (
     Duration,
-    RetryOn,
     to_call,
     to_retry_on,
     to_timestamp,
@@ -18,16 +15,15 @@ from fencepost.client.application.arguments import (
     with_durations,
     without_none,
 )
-from fencepost.client.application.errors import BatchError, OutcomeUnknown
+from fencepost.client.application.errors import OutcomeUnknown
+from fencepost.client.application.options import JobOptions, WebhookOptions
 from fencepost.client.application.retries import refusal_of
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import to_json
 from fencepost.client.messages import Steps
 from fencepost.models.common import MAX_BODY_BYTES
-from fencepost.models.jobs import BASE64_NOT_DECODED, MAX_SUBMITTED, JobChanged, SubmissionResult
+from fencepost.models.jobs import BASE64_NOT_DECODED, MAX_SUBMITTED, JobChanged, JobName, SubmissionResult
 from fencepost.worker.task_policy import with_task_defaults
-
-Handle = TypeVar("Handle")
 
 MAX_BATCH_BYTES: Final = MAX_BODY_BYTES // 2
 
@@ -46,58 +42,33 @@ class NewJob:
     at: datetime | None = None
 
 
-class JobOptions(Struct, frozen=True, kw_only=True):
-    """The arguments that both kinds of submission share; see `Client.submit`."""
-
-    namespace: str
-    id: str
-    delay: Duration | None = None
-    at: datetime | None = None
-    deadline: Duration | None = None
-    retry: Mapping[str, object] | None = None
-    pool: str | None = None
-    retention: Duration | None = None
-    key: str | None = None
-    required: bool | None = None
-    idempotent: bool | None = None
-    required_within: Duration | None = None
-
-
-class CallOptions(NamedTuple):
-    """The further arguments of a job that calls a task."""
-
-    run_timeout: Duration | None
-    retry_on: RetryOn | None
-    on_unknown: Literal["hold", "prove", "release"] | None
-
-
 class TaskJob(NamedTuple):
     """A job that calls a task, ready to be sent."""
 
-    options: JobOptions
+    name: JobName
     call: Mapping[str, object]
     body: bytes
 
 
-def task_job(
-    task: TaskCall | str, options: JobOptions, call_options: CallOptions, args: Mapping[str, object] | None
-) -> TaskJob:
-    timeout_ms = to_whole_units("run_timeout", call_options.run_timeout, per_second=1_000)
-    call = to_call(task, args) | {"timeout_ms": timeout_ms} | to_retry_on(call_options.retry_on)
-    body = job_body({"call": call, "on_unknown": call_options.on_unknown}, options)
-    return TaskJob(options, call, body)
+def task_job(name: JobName, task: TaskCall | str, args: Mapping[str, object] | None, options: JobOptions) -> TaskJob:
+    timeout_ms = to_whole_units("run_timeout", options.get("run_timeout"), per_second=1_000)
+    call = to_call(task, args) | {"timeout_ms": timeout_ms} | to_retry_on(options.get("retry_on"))
+    target = {"call": call, "on_unknown": options.get("on_unknown")}
+    return TaskJob(name, call, job_body(name, target, options))
 
 
-def job_body(target: Mapping[str, object], options: JobOptions) -> bytes:
+def job_body(name: JobName, target: Mapping[str, object], options: WebhookOptions) -> bytes:
     """Encode a `JobBody`."""
     body = {
         **target,
-        **{name: getattr(options, name) for name in ("namespace", "id", "retry", "pool", "required", "idempotent")},
-        "at": to_timestamp("at", options.at),
-        "delay_ms": to_whole_units("delay", options.delay, per_second=1_000),
-        "deadline_s": to_whole_units("deadline", options.deadline),
-        "retention_s": to_whole_units("retention", options.retention),
-        "required_within_s": to_whole_units("required_within", options.required_within),
+        "namespace": name.namespace,
+        "id": name.id,
+        **{option: options.get(option) for option in ("retry", "pool", "required", "idempotent")},
+        "at": to_timestamp("at", options.get("at")),
+        "delay_ms": to_whole_units("delay", options.get("delay"), per_second=1_000),
+        "deadline_s": to_whole_units("deadline", options.get("deadline")),
+        "retention_s": to_whole_units("retention", options.get("retention")),
+        "required_within_s": to_whole_units("required_within", options.get("required_within")),
     }
     return to_json(with_durations(with_task_defaults(without_none(body)), allow_null=True)).encode()
 
@@ -126,7 +97,7 @@ def refuse_oversized(jobs: Iterable[TaskJob]) -> dict[str, Exception]:
     for job in jobs:
         if len(batch_body([job])) > MAX_BODY_BYTES:
             message = f"the job is too large ({len(job.body):,} bytes); store the data elsewhere, and pass its ID"
-            errors[job.options.id] = refusal_of(message, "content_too_large", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+            errors[job.name.id] = refusal_of(message, "content_too_large", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
     return errors
 
 
@@ -154,17 +125,3 @@ def outcome_of(result: SubmissionResult) -> Steps[JobChanged]:
     if error.certainty == "unknown":
         raise OutcomeUnknown(error.detail, code=error.code, status=error.status)
     raise refusal_of(error.detail, error.code, error.status)
-
-
-def handles_of(
-    results: Mapping[str, JobChanged | Exception], handle: Callable[[JobChanged], Handle]
-) -> dict[str, Handle]:
-    """Return the handle of each job, or raise `BatchError` if any has an error."""
-    jobs = {job_id: handle(each) for job_id, each in results.items() if isinstance(each, JobChanged)}
-    if errors := {job_id: each for job_id, each in results.items() if isinstance(each, Exception)}:
-        job_id, first = next(iter(errors.items()))
-        message = (
-            f"{len(errors)} of {len(results)} jobs have an error, and the others were submitted; {job_id!r}: {first}"
-        )
-        raise BatchError(message, jobs=jobs, errors=errors)
-    return jobs

@@ -12,7 +12,7 @@ import pytest
 
 import fencepost
 from fencepost.client import bulk
-from fencepost.client.application import operations
+from fencepost.client.application.operations import base
 from tests.support.processes import HANG_S, Cluster, wait_for
 
 
@@ -142,7 +142,7 @@ def test_a_postponed_job_runs_at_its_new_time_and_is_not_late(shop):
 
 
 def test_jobs_are_listed_across_pages(client, shop, space, monkeypatch):
-    monkeypatch.setattr(operations, "PAGE_ROWS", 2)
+    monkeypatch.setattr(base, "PAGE_ROWS", 2)
     ids = ["Order 1", "Order 2/ä", "Order 3", "Refund"]
     jobs = [client.submit(fencepost.call(shop.charge, 1), namespace=space, id=each, delay=3600) for each in ids]
     jobs[2].cancel()

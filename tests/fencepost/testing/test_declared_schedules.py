@@ -107,7 +107,7 @@ def test_an_error_names_the_line_of_the_declaration(name, task, settings, messag
 
 
 async def test_schedules_are_listed_by_namespace_across_pages(monkeypatch):
-    monkeypatch.setattr("fencepost.client.application.operations.PAGE_ROWS", 1)
+    monkeypatch.setattr("fencepost.client.application.operations.base.PAGE_ROWS", 1)
     for name in ("shop/a", "shop/b", "workshop/c"):
         fencepost.schedule(name, "t", args={"n": 1}, run_timeout="1m", every="1h")
     client = fencepost.testing.AsyncClient()

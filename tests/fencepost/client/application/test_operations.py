@@ -23,12 +23,13 @@ from fencepost import (
     detached,
     new_key,
 )
-from fencepost.client.application.operations import JobOptions, Operations
+from fencepost.client.application.job_handle import HandleOperations
+from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
-from fencepost.client.application.submissions import CallOptions, NewJob
+from fencepost.client.application.submissions import NewJob
 from fencepost.client.messages import Response, ResponseLost
 from fencepost.models.file_keys import DURATION_KEYS
-from fencepost.models.jobs import JobBody, JobChanged, JobForm
+from fencepost.models.jobs import JobBody, JobChanged, JobForm, JobName
 from fencepost.runner.management.definitions.spelling import decode_any_spelling, decode_apply
 from fencepost.worker.engine.task_hooks import call_blocking
 from tests.support.responses import complete
@@ -66,13 +67,10 @@ class Script:
             return stop.value
 
     def submit(self, **options):
-        shared = {name: options.pop(name) for name in JobOptions.__struct_fields__ if name in options}
-        return self.run(
-            self.operations.submit("charge", JobOptions(namespace="shop", id="Order-42", **shared), **options)
-        )
+        return self.run(self.operations.submit("charge", namespace="shop", id="Order-42", **options))
 
     def wait(self, timeout=None):
-        return self.run(self.operations.wait_for_job("shop", "Order-42", timeout))
+        return self.run(HandleOperations(self.operations, JobName("shop", "Order-42")).wait(timeout))
 
     @property
     def addresses(self):
@@ -88,9 +86,7 @@ def test_retries_fail_over_with_the_same_key_and_body():
 
 def submit_many(script, count, key=None):
     jobs = {f"j{n}": NewJob("charge", {"order": n}) for n in range(count)}
-    return script.run(
-        script.operations.submit_many(jobs, JobOptions(namespace="shop", id="", key=key), CallOptions(None, None, None))
-    )
+    return script.run(script.operations.submit_many(jobs, namespace="shop", key=key))
 
 
 def decided(numbers):
@@ -115,10 +111,10 @@ def test_a_batch_that_reached_no_voter_is_not_done():
 
 def test_changes_wait_together_after_a_429_but_reads_do_not():
     script = Script(ok())
-    refused = script.operations.submit("charge", JobOptions(namespace="shop", id="first"))
+    refused = script.operations.submit("charge", namespace="shop", id="first")
     next(refused)
     assert refused.send(error(429, headers={"retry-after": "7"})) >= 7
-    assert not isinstance(next(script.operations.job_status("shop", "first")), float)
+    assert not isinstance(next(HandleOperations(script.operations, JobName("shop", "first")).status()), float)
     script.submit()
     assert (len(script.sent), int(script.now_s)) == (1, 7)
 
@@ -276,7 +272,7 @@ def test_an_invalid_argument_sends_nothing(options, message):
 
 def test_a_function_in_place_of_a_task_name_is_explained():
     with pytest.raises(TypeError, match="task's name"):
-        Script().operations.submit(print, JobOptions(namespace="shop", id="1"))
+        Script().operations.submit(print, namespace="shop", id="1")
 
 
 def test_a_stored_key_may_be_a_uuid_object():
@@ -288,13 +284,13 @@ def test_a_stored_key_may_be_a_uuid_object():
 @pytest.mark.parametrize("body", ['{"a":"é"}', '{"a":"é"}'.encode(), {"a": "é"}])
 def test_a_webhook_body_is_encoded_only_once(body):
     script = Script(ok())
-    script.run(script.operations.submit_webhook("crm", JobOptions(namespace="shop", id="1"), body=body))
+    script.run(script.operations.submit_webhook("crm", namespace="shop", id="1", body=body))
     assert json.loads(script.sent[0].body)["webhook"]["body"] == '{"a":"é"}'
 
 
 def test_a_binary_webhook_body_is_rejected():
     with pytest.raises(ValueError, match="Base64"):
-        Script().operations.submit_webhook("crm", JobOptions(namespace="shop", id="1"), body=b"\xff")
+        Script().operations.submit_webhook("crm", namespace="shop", id="1", body=b"\xff")
 
 
 @pytest.mark.parametrize(("status", "code"), [(409, "key_before_restore"), (422, "key_too_old")])
@@ -348,9 +344,7 @@ def test_only_a_timeout_that_the_caller_passes_is_compared():
 
 def test_durations_in_settings_are_timedeltas_or_seconds():
     operations, minute = Script().operations, timedelta(minutes=1)
-    request = next(
-        operations.submit("t", JobOptions(namespace="shop", id="1", retry={"backoff": 60, "max": 2 * minute}))
-    )
+    request = next(operations.submit("t", namespace="shop", id="1", retry={"backoff": 60, "max": 2 * minute}))
     retry = decode_any_spelling(request.body, JobBody).retry
     assert (retry.backoff_ms, retry.max_ms) == (60_000, 120_000)
     settings = {"jitter": 0, "catch_up": {"window": 0.5}, "retention": "1h", "timezone": ZoneInfo("Europe/Berlin")}
@@ -373,7 +367,7 @@ def test_a_stop_request_interrupts_a_tasks_wait_but_not_its_cleanup():
         return Script(ok(JobForm, state="Active"), ok(JobForm, state="Cancelled")).wait().state
 
     def work():
-        waiting = Script().operations.wait_for_job("shop", "Order-42")
+        waiting = HandleOperations(Script().operations, JobName("shop", "Order-42")).wait()
         next(waiting)
         waiting.send(ok(JobForm, state="Pending"))
         run.cancel()

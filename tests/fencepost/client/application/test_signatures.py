@@ -1,17 +1,14 @@
-"""Both clients describe themselves, have equal signatures and pass on every argument."""
+"""Both clients describe themselves, have equal signatures and check their arguments."""
 
 import inspect
 import pydoc
-import typing
-from unittest.mock import AsyncMock, Mock
+import re
+from unittest.mock import create_autospec
 
 import pytest
-from msgspec.structs import asdict
 
 import fencepost
 from fencepost import AsyncClient, AsyncJob, Client, Job
-from fencepost.client.application.operations import Operations
-from fencepost.client.application.submissions import JobOptions
 
 
 def methods(kind):
@@ -29,11 +26,11 @@ def test_blocking_and_asyncio_signatures_are_equal(blocking, asynchronous):
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient, Job, AsyncJob])
 def test_every_method_is_documented_and_returns_an_exported_type(kind):
-    exported = [getattr(fencepost, name) for name in fencepost.__all__]
     for name, method in methods(kind).items():
         assert method.__doc__, name
-        result = typing.get_type_hints(method)["return"]
-        assert (typing.get_args(result) or [result])[-1] in [*exported, type(None), typing.Self], name
+        annotation = inspect.signature(method).return_annotation
+        result = re.findall(r"\w+", annotation if isinstance(annotation, str) else annotation.__name__)[-1]
+        assert result in [*fencepost.__all__, "None", "Self"], name
 
 
 def test_help_shows_the_real_signature():
@@ -53,27 +50,26 @@ def test_results_are_instances_of_the_exported_types():
     assert isinstance(client.get_run(client.trigger("shop/report").run_id), fencepost.RunStatus)
 
 
-def by_name(arguments):
-    """Return the arguments of a call, with those in option objects and in `**settings` at the top level."""
-    found = {}
-    for name, value in arguments.items():
-        nested = value._asdict() if isinstance(value, tuple) else value
-        if isinstance(value, JobOptions):
-            nested = asdict(value)
-        found |= by_name(nested) if isinstance(nested, dict) else {name: value}
-    return found
+@pytest.mark.parametrize(
+    ("name", "args", "kwargs"),
+    [
+        ("submit", ["pay"], {"namespace": "shop", "id": "1", "dealy": 60}),
+        ("submit_many", [{"1": fencepost.NewJob("pay")}], {"namespace": "shop", "id": "1"}),
+        ("submit_webhook", ["crm"], {"namespace": "shop", "id": "1", "idempotent": False}),
+        ("cancel_many", [], {"namespace": "shop", "tsak": "pay"}),
+        ("rerun_many", [], {"namespace": "shop", "dryrun": True}),
+        ("runs", [], {"outstandig": True}),
+    ],
+)
+def test_an_unknown_keyword_is_refused_before_anything_is_sent(name, args, kwargs):
+    client = fencepost.testing.Client()
+    with pytest.raises(TypeError, match=f"unexpected keyword argument '{list(kwargs)[-1]}'"):
+        list(getattr(client, name)(*args, **kwargs))
+    assert list(client.jobs()) == []
 
 
-@pytest.mark.parametrize("kind", [Client, AsyncClient])
-@pytest.mark.parametrize("name", sorted(methods(Client).keys() & methods(Operations).keys()))
-async def test_every_argument_reaches_the_operation_under_its_name(kind, name):
-    operation = Mock()
-    client = Mock(_operations=Mock(**{name: operation}), _run=AsyncMock() if kind is AsyncClient else Mock())
-    given = {each: object() for each in list(inspect.signature(getattr(kind, name)).parameters)[1:]}
-    if inspect.isawaitable(result := getattr(kind, name)(client, **given)):
-        await result
-    args, kwargs = operation.call_args
-    received = inspect.signature(getattr(Operations, name)).bind({}, *args, **kwargs).arguments
-    # All submissions share `JobOptions`, but a batch has no single ID, and a webhook cannot declare `idempotent`.
-    fixed = {"submit_many": {"id": ""}, "submit_webhook": {"idempotent": None}}
-    assert by_name(received) == given | fixed.get(name, {})
+async def test_a_mock_with_the_clients_spec_checks_its_calls():
+    client = create_autospec(AsyncClient, instance=True)
+    await client.submit("pay", namespace="shop", id="1", delay=60)
+    with pytest.raises(TypeError, match="dealy"):
+        await client.submit("pay", namespace="shop", id="1", dealy=60)

@@ -7,7 +7,6 @@ import pytest
 from fencepost import NewJob, Refused
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
-from fencepost.client.application.submissions import CallOptions, JobOptions
 from fencepost.client.messages import Response
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
@@ -35,8 +34,11 @@ class Harness:
         retrier = Retrier("a", TIMEOUT_S, lambda: self.now_s, max)
         steps = Operations(retrier).submit_many(
             jobs or {JOB_ID: NewJob("mail")},
-            JobOptions(namespace="demo", id="", delay=9, retention=60, key=BATCH_KEY, **options),
-            CallOptions(run_timeout=None, retry_on=None, on_unknown=None),
+            namespace="demo",
+            delay=9,
+            retention=60,
+            key=BATCH_KEY,
+            **options,
         )
         response = None
         try:

@@ -10,7 +10,7 @@ from functools import wraps
 import pytest
 
 import fencepost
-from fencepost.client.application.operations import JobOptions, Operations
+from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.schedule_options import PutScheduleOptions
 from fencepost.models.definitions import ScheduleBody
@@ -73,6 +73,18 @@ async def main(client: fencepost.Client, other: fencepost.AsyncClient) -> list[o
     client.put_schedule("shop/a", task="payout", every=60, timzone="UTC")  # wrong
     await other.put_schedule("shop/a", task="payout", every=60, overlap="queue")  # wrong
     client.submit(charge, namespace="shop", id="a")  # wrong
+    client.submit("charge", namespace="shop", id="a", delay=60, on_unknown="hold").wait(timeout=1).state.upper()
+    client.submit("charge", namespace="shop", id="a", dealy=60)  # wrong
+    client.submit("charge", namespace="shop", id="a", required="yes")  # wrong
+    client.submit("charge", namespace="shop")  # wrong
+    client.submit_webhook("crm", namespace="shop", id="a", idempotent=True)  # wrong
+    client.submit_many({}, namespace="shop")["a"].cancel(kye="k")  # wrong
+    (await (await other.submit("charge", namespace="shop", id="a")).status()).state.upper()
+    (await other.submit_many({}, namespace="shop"))["a"].status().state  # wrong
+    [run.run_id.upper() for run in client.runs("shop/a", outstanding=True)]
+    [run.run_id.upper() async for run in other.runs(namespace="shop")]
+    [run.runid for run in client.runs()]  # wrong
+    await other.rerun_many(namespace="shop", dryrun=True)  # wrong
     return [
         job.status().state == "Scheduled",
         client.wait("r1").state == "Cancelled",
@@ -92,7 +104,7 @@ def charge(monkeypatch):
 
 def test_a_call_sends_the_same_request_as_a_name_and_omits_defaults(charge):
     call, named = fencepost.call(charge, 42), {"task": "charge", "args": {"order": 42}}
-    job, schedule = {"options": JobOptions(namespace="shop", id="a")}, {"schedule": "shop/fee", "every": 60}
+    job, schedule = {"namespace": "shop", "id": "a"}, {"schedule": "shop/fee", "every": 60}
     assert next(OPERATIONS.submit(call, **job)).body == next(OPERATIONS.submit(**named, **job)).body
     body = next(OPERATIONS.put_schedule(task=call, **schedule)).body
     assert json.loads(body)["schedules"][0]["call"] == named
@@ -115,9 +127,9 @@ def test_a_decorator_above_the_task_is_looked_through(charge):
         (lambda _: fencepost.call(print), "print is not a task; decorate it"),
         (lambda _: fencepost.call("charge"), "not str; pass a name to submit"),
         (lambda _: fencepost.call(fencepost.task("all")(lambda _run, *orders: orders)), "use named parameters"),
-        (lambda charge: OPERATIONS.submit(charge, JobOptions(namespace="a", id="b")), r"fencepost\.call\("),
+        (lambda charge: OPERATIONS.submit(charge, namespace="a", id="b"), r"fencepost\.call\("),
         (
-            lambda charge: OPERATIONS.submit(fencepost.call(charge, 1), JobOptions(namespace="a", id="b"), args={}),
+            lambda charge: OPERATIONS.submit(fencepost.call(charge, 1), namespace="a", id="b", args={}),
             "remove args",
         ),
     ],

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fencepost.client.application.operations import JobOptions, Operations
+from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.task_arguments import _parts, encode_arguments
 from fencepost.client.application.values import equals_json, to_json
@@ -125,7 +125,7 @@ def submitted(value, function=None):
     """Return the call that a worker receives for `submit(args={"value": value})` by a client that has this task."""
     operations = Operations(Retrier(["http://voter.test"], 1, lambda: 0, min))
     with patch.dict(registry._tasks, {"work": function} if function else {}, clear=True):
-        request = next(operations.submit("work", JobOptions(namespace="shop", id="1"), args={"value": value}))
+        request = next(operations.submit("work", namespace="shop", id="1", args={"value": value}))
     stored = target_bytes(job_spec(msgspec.json.decode(request.body, type=JobBody), 0).target)
     return msgspec.json.decode(stored, type=TaskTarget)
 
