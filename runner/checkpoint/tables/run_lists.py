@@ -2,12 +2,14 @@
 
 import json
 import sqlite3
+from dataclasses import replace
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
 from fencepost.runner.checkpoint.tables import outstanding, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
+from fencepost.runner.checkpoint.tables.schema import SPEC_TASK
 from fencepost.runner.checkpoint.tables.selection import MAX_EXAMINED, Selection, matching_runs, page_of_runs
 
 MIN_EXAMINED: Final = 200
@@ -44,21 +46,30 @@ def page_of_outstanding(
         if key.rank and key.id not in run_ids:
             continue
         record = outstanding.record_at(db, key)
-        if isinstance(record, Run) or _is_selected(selection, record):
+        if isinstance(record, Run) or _is_selected(db, selection, record):
             rows.append(record)
         if len(rows) == limit:
             return rows, key
     return rows, keys[-1] if len(keys) == examined else None
 
 
-def _is_selected(selection: Selection, skip: SkipRange) -> bool:
-    """Return whether a skip range of the selection's namespaces and schedule passes its other filters."""
+def _is_selected(db: sqlite3.Connection, selection: Selection, skip: SkipRange) -> bool:
+    """Return whether an outstanding range of the selection's namespaces and schedule passes its other filters.
+
+    Its task is its schedule's, so that a task's outstanding work never looks empty while an occurrence is missing.
+    """
     return (
-        _includes_ranges(selection)
+        _includes_ranges(replace(selection, task=None))
+        and (selection.task is None or selection.task == _task_of(db, skip.schedule_id))
         and skip.schedule_id not in (selection.without or ())
         and (selection.since_ms is None or skip.last_ms >= selection.since_ms)
         and (selection.until_ms is None or skip.first_ms <= selection.until_ms)
     )
+
+
+def _task_of(db: sqlite3.Connection, schedule_id: str) -> str | None:
+    query = f"SELECT {SPEC_TASK} FROM schedules WHERE schedule_id = ?"  # noqa: S608 -- a constant
+    return next((task for (task,) in db.execute(query, (schedule_id,))), None)
 
 
 def _includes_ranges(selection: Selection) -> bool:
