@@ -36,6 +36,7 @@ from bench.scenarios import (
     path,
     pods,
     realistic,
+    recover,
     required_schedules,
     restart,
     restore,
@@ -120,6 +121,7 @@ OPTIONAL_SCENARIOS = (
     "once-cost",
     "listing",
     "dry-run",
+    "recover",
     "cold-start",
     "million-jobs",
     "voter-memory",
@@ -170,6 +172,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods, required-schedules: seconds")
     parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun; restore: runs")
+    parser.add_argument("--failed", type=int, default=5_000, help="recover: failed jobs")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
     parser.add_argument("--pods", type=int, default=1_000, help="pods: running pods")
@@ -245,6 +248,9 @@ def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collecti
     if "restore" in scenarios:
         print_line("\n## Attestation and rerun after a restore\n")
         restore.run(folder, options.matches)
+    if "recover" in scenarios:
+        print_line("\n## Recording failed jobs as done\n")
+        recover.run(folder, options.failed)
     if "dry-run" in scenarios:
         print_line(f"\n## Dry run of {dry_run.SCHEDULES:,} changes: median (min-max) of {options.rounds} rounds\n")
         dry_run.run(folder, options.rounds, _builds(options))
