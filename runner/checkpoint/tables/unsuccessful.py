@@ -34,6 +34,9 @@ _HAS_DEPENDANTS: Final = (
     "EXISTS (SELECT 1 FROM schedules INDEXED BY schedules_after WHERE namespace = record.namespace"
     f" AND {RUNS_AFTER} = +record.schedule AND {RUNS_AFTER} IS NOT NULL)"
 )
+_MAY_BE_AWAITED: Final = (
+    f"(EXISTS (SELECT 1 FROM outstanding_totals WHERE namespace = record.namespace) AND {_HAS_DEPENDANTS})"
+)
 _OF_SCHEDULE: Final = "(SELECT {} FROM schedules WHERE schedule_id = record.schedule_id)"
 _IS_TROUBLED: Final = _OF_SCHEDULE.format("troubled_by IS NOT NULL")
 _IS_DEPENDANT: Final = _OF_SCHEDULE.format(f"{RUNS_AFTER} IS NOT NULL")
@@ -46,7 +49,7 @@ _RUNS: Final = f"""
         WHEN resolution IS NOT NULL THEN {_IS_RESOLVED_CANDIDATE}
         WHEN outstanding_revision IS NOT NULL OR state = 'Quiesced' THEN TRUE
         WHEN {JOB_RUN} THEN ended_ms >= :jobs_since_ms
-        ELSE state = 'Skipped' OR (trigger_id IS NOT NULL AND once IS NOT NULL) OR {_IS_TROUBLED} OR {_HAS_DEPENDANTS}
+        ELSE state = 'Skipped' OR (trigger_id IS NOT NULL AND once IS NOT NULL) OR {_IS_TROUBLED} OR {_MAY_BE_AWAITED}
     END"""
 _SKIPS: Final = f"""
     SELECT last_ms, schedule_id FROM json_each(:keys) AS listed CROSS JOIN skips AS record INDEXED BY skips_of_schedule
@@ -55,7 +58,9 @@ _SKIPS: Final = f"""
         WHEN outstanding_revision IS NOT NULL THEN TRUE
         WHEN reason IN {DELIBERATE} THEN FALSE
         WHEN reason IN {REPLAYABLE} AND (blocked_by IS NULL OR {_WAS_LOST.format("blocked_by")}) THEN TRUE
-        ELSE reason = '{NOT_SUCCEEDED}' OR {_IS_TROUBLED} OR {_IS_DEPENDANT} OR {_HAS_DEPENDANTS}
+        WHEN reason = '{NOT_SUCCEEDED}' AND blocked_by IS NOT NULL
+            THEN (SELECT resolution FROM runs WHERE run_id = blocked_by) IS NOT NULL
+        ELSE {_IS_TROUBLED} OR {_IS_DEPENDANT} OR {_MAY_BE_AWAITED}
     END"""
 _LATEST_IN_STATE: Final = (
     "SELECT run_id FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = :id AND state = states.value"

@@ -123,8 +123,9 @@ def _judge_skip(db: sqlite3.Connection, skip: SkipRange) -> tuple[Cause | None, 
 def _judge_in_chain(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> tuple[Cause | None, Sequence[Span]]:
     """Judge a range that can matter only because of its upstream or its dependants."""
     whole = (skip.first_ms, skip.last_ms)
-    if skip.reason == NOT_SUCCEEDED and skip.blocked_by is not None and schedule.deleted_ms is None:
-        return "upstream_done" if is_done(queries.run(db, skip.blocked_by)) else None, [whole]
+    if skip.reason == NOT_SUCCEEDED and skip.blocked_by is not None:
+        is_ready = is_done(queries.run(db, skip.blocked_by)) and schedule.deleted_ms is None
+        return "upstream_done" if is_ready else None, [whole]
     if skip.reason not in _NOT_BACKFILLED and (spans := _spans_done_upstream(db, schedule, whole)):
         return "upstream_done", spans
     if skip.reason != NOT_SUCCEEDED and (spans := _spans_awaited(db, schedule, whole)):

@@ -231,3 +231,45 @@ async def test_the_schedules_of_a_task_share_a_group_unless_a_manual_run_may_hav
         site.succeed((await site.named("/v1/trigger", name))["run_id"])
     groups = group_by(await listed(site), lambda item: item.group)
     assert sorted(sorted(item.schedule for item in each) for each in groups) == [["a", "b"], ["c"], ["d"]]
+
+
+async def test_a_failed_manual_run_is_listed_while_it_holds_the_period_of_a_listed_skip():
+    payout = optional("payout", after="load", once={"id": "pay", "per": "day"})
+    site = await site_with(optional("load", cron="0 6 * * *"), payout)
+    load = site.fail(site.due(360, "load"))
+    manual = site.fail((await site.named("/v1/trigger"))["run_id"])
+    await resolve(site, load)
+    site.due(360 + 1_440, "load")
+    site.work()
+    assert await found(site) == [Expected(manual, "awaited"), skipped(site, "payout", 360, "upstream_done")]
+    await resolve_minutes(site, "payout", 360, 360, "not_needed")
+    assert await found(site) == []
+
+
+@pytest.mark.parametrize("required", [True, False])
+async def test_a_released_run_is_listed_like_a_failure(required):
+    site = await site_with(schedule(on_unknown="release", required=required))
+    lost = lose(site, site.due(1))
+    assert await found(site, state="Unknown") == [Expected(lost, "outstanding" if required else "failed")]
+    site.succeed(site.due(2))
+    assert await found(site) == ([Expected(lost, "outstanding")] if required else [])
+
+
+async def test_what_a_lost_run_kept_out_of_the_queue_is_listed_after_its_rerun_has_succeeded():
+    site = await site_with(optional("sync", overlap="queue_one"))
+    lost = lose(site, site.due(1, "sync"))
+    for minute in (2, 3, 4):
+        site.due(minute, "sync")
+    await site.post("/v1/rerun", {"run_id": attest(site, lost)})
+    ran = {minute for _, minute in site.work()}
+    items = await listed(site)
+    assert {each.cause for each in items} == {"blocked"}
+    assert sum(each.count for each in items) == len({2, 3, 4} - ran) == 2
+
+
+async def test_a_failure_is_listed_although_a_later_failure_was_rerun_with_success():
+    site = await site_with(optional("sync"))
+    first, second = site.fail(site.due(1, "sync")), site.fail(site.due(2, "sync"))
+    await site.post("/v1/rerun", {"run_id": second})
+    site.succeed(second)
+    assert await found(site) == [Expected(first, "failed")]
