@@ -35,6 +35,7 @@ from bench.scenarios import (
     overload,
     path,
     pods,
+    read_cost,
     realistic,
     recover,
     required_schedules,
@@ -94,7 +95,7 @@ SCALING_SCENARIOS = (
     "outstanding",
     "late",
 )
-SUBMISSION_SCENARIOS = ("submit-cost", "submit-many", "submit-to-result")
+SUBMISSION_SCENARIOS = ("submit-cost", "read-cost", "submit-many", "submit-to-result")
 OPTIONAL_SCENARIOS = (
     "submissions",
     *SUBMISSION_SCENARIOS,
@@ -205,7 +206,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--build",
         metavar="COMMIT",
         help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, dry-run, bulk,"
-        " once-cost, overload: measure this commit",
+        " read-cost, once-cost, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -323,6 +324,7 @@ def _measure_submissions(options: Namespace, folder: Path) -> None:
     submissions = submit_to_result.submissions_for(options.calls, jobs, options.clients)
     runs = {
         "submit-cost": lambda: submit_cost.run(folder, rounds, compared, jobs),
+        "read-cost": lambda: read_cost.run(folder, rounds, compared[0], jobs),
         "submit-many": lambda: submit_many.run(folder, rounds, compared[0], jobs, peers),
         "submit-to-result": lambda: submit_to_result.run(folder, rounds, systems, submissions),
     }

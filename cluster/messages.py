@@ -131,6 +131,7 @@ class Append(Struct, frozen=True, array_like=True, tag=2):
 
     Attributes:
         busy_ms: the rest of the leader's busy window, in which its silence starts no election.
+        read_round: the leader's latest round of reads when it created this message.
     """
 
     commit_index: Index
@@ -138,12 +139,18 @@ class Append(Struct, frozen=True, array_like=True, tag=2):
     prev_term: Count
     entries: tuple[tuple[Count, bytes], ...]
     busy_ms: Count = 0
+    read_round: Count = 0
 
 
 class Matched(Struct, frozen=True, array_like=True, tag=3):
-    """The sender's synced log equals the leader's of this term up to `index`, and it may hold more."""
+    """The sender's synced log equals the leader's of this term up to `index`, and it may hold more.
+
+    Attributes:
+        read_round: that of the append which this message answers.
+    """
 
     index: Index
+    read_round: Count = 0
 
 
 class Conflict(Struct, frozen=True, array_like=True, tag=4):

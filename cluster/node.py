@@ -294,13 +294,21 @@ class Node:
         """
         return (await self._submit_and_wait(self._replica.barrier)).index
 
+    async def read_barrier(self) -> int:
+        """Confirm leadership without a write, and return the applied index. Concurrent calls share one round trip.
+
+        A read that follows sees every command that was acknowledged anywhere, or appended here, before this call.
+        Below `READ_ROUNDS_VERSION`, this is `barrier`. It blocks and raises as that does.
+        """
+        return (await self._submit_and_wait(self._replica.read_barrier)).index
+
     @contextlib.asynccontextmanager
     async def long_work(self) -> AsyncIterator[LongWork]:
         """Announce that the block may stall the voters, so that they start no election for at most `MAX_BUSY_S`.
 
         The block runs once a majority has the announcement, or without one if this voter does not lead.
 
-        Blocks: as `barrier`.
+        Blocks: as `read_barrier`.
         """
         work = LongWork()
         announce = partial(self._replica.announce, work)

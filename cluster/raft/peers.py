@@ -196,16 +196,18 @@ class Peers:
         )
 
 
-def implausible_frame_reason(frame: Frame, term: int, role: str, last_index: int) -> str | None:
+def implausible_frame_reason(frame: Frame, term: int, role: str, last_index: int, read_round: int) -> str | None:
     """Return why a frame is impossible, as a phrase to follow the peer's name, or None.
 
-    Adopting a huge term would exhaust the term range, and no follower can acknowledge an entry beyond the leader's log.
-    `term`, `role` and `last_index` are the receiver's.
+    Adopting a huge term would exhaust the term range, and no follower can acknowledge an entry beyond the leader's log,
+    or a round of reads that has not begun. All arguments but `frame` are the receiver's.
     """
     if frame.term - term > MAX_TERM_JUMP:
         return f"sent term {frame.term}, but the current term is {term}"
     match frame.message:
         case Matched(index=index) if role == "leader" and frame.term == term and index > last_index:
             return f"acknowledges {index}, the log ends at {last_index}"
+        case Matched(read_round=number) if role == "leader" and frame.term == term and number > read_round:
+            return f"acknowledges round {number} of reads, the latest is {read_round}"
         case _:
             return None

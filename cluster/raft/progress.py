@@ -81,12 +81,14 @@ class Progress:
 
     Attributes:
         matched: the match index acknowledged over the current link; 0 if unknown.
+        read_round: the round of reads that its last acknowledgement named. It is current only if `matched` is not 0.
     """
 
     def __init__(self) -> None:
         """Start with nothing matched or in flight, and `next_index` at 1."""
         self.matched, self.next_index, self._window = 0, 1, InFlightWindow()
         self._previous_match = 0
+        self.read_round = 0
 
     @property
     def quorum_match_index(self) -> int:
@@ -172,6 +174,7 @@ class Followers:
         match response:
             case Matched(index=index):
                 progress.record_ack(index)
+                progress.read_round = response.read_round
             case Conflict(next_index=hint):
                 progress.handle_conflict(hint)
             case Alive():
@@ -181,6 +184,10 @@ class Followers:
     def counts_for_commit(self, peer: str) -> bool:
         """Whether a peer has voting rights, so that its acknowledgements count toward a majority."""
         return self._rights.counts_for_commit(peer)
+
+    def quorum_read_rounds(self) -> list[int]:
+        """Return the latest round of reads that each peer has acknowledged; 0 if it would not count for a commit."""
+        return [self._progress[peer].read_round if index else 0 for peer, index in self.quorum_match_indices().items()]
 
     def quorum_match_indices(self) -> Mapping[str, int]:
         """Return each peer's match index; 0 if it lacks voting rights or has not caught up after a reconnect."""

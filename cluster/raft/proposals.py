@@ -191,6 +191,10 @@ class Proposals:
         self._pending.clear()
         self._undelivered = [(proposal, OutcomeUnknown) for proposal, _ in self._undelivered]
 
+    def answer_reads(self, callbacks: list[OutcomeCallback], outcome: Callable[[], Outcome]) -> None:
+        """Record the outcome of reads, which have no entry, for `deliver_outcomes`."""
+        self._undelivered.append((Proposal(b"", callbacks), outcome))
+
     def deliver_outcomes(self) -> None:
         """Deliver the recorded outcomes in order. A callback may queue a new proposal."""
         settled, self._undelivered = self._undelivered, []

@@ -40,6 +40,7 @@ from fencepost.cluster.raft.outdated_voters import OutdatedVoters
 from fencepost.cluster.raft.peers import Peers, implausible_frame_reason
 from fencepost.cluster.raft.proposals import OutcomeCallback, Proposals
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
+from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
 from fencepost.cluster.raft.status import build_status, status_message
 from fencepost.cluster.raft.tick_timer import TickTimer
 from fencepost.cluster.raft.voter import Voter
@@ -212,6 +213,20 @@ class Replica:
         self._proposals.enqueue_barrier(callback)
         self.urgent = True
 
+    def read_barrier(self, callback: OutcomeCallback) -> None:
+        """Queue a read for the next round of heartbeats; `callback` gets `Applied` once that has confirmed leadership.
+
+        Raises:
+            NotApplied: as `propose`.
+        """
+        # An older voter's acknowledgement names no round, so it could answer a heartbeat from before the read.
+        if self._checkpoint.cluster_version < READ_ROUNDS_VERSION:
+            self.barrier(callback)
+            return
+        self._require_leader()
+        self._voter.read_rounds.enqueue(callback)
+        self.urgent = True
+
     def replace(self, name: str, disk_id: str, callback: OutcomeCallback, within_s: float = math.inf) -> None:
         """Queue a disk replacement; `callback` is called as in `propose`.
 
@@ -225,12 +240,12 @@ class Replica:
         self.urgent = True
 
     def announce(self, work: LongWork, callback: OutcomeCallback) -> None:
-        """Open the busy window for `work`, and queue a barrier. Once that is applied, a majority has the announcement.
+        """Open the busy window for `work`, and queue a read barrier. Once that passes, a majority has the announcement.
 
         Raises:
             NotApplied: as `propose`.
         """
-        self.barrier(callback)
+        self.read_barrier(callback)
         self._voter.busy_window.announce(work, self._clock.mono_s())
 
     def _require_leader(self) -> None:
@@ -384,7 +399,8 @@ class Replica:
         # An acknowledgement over an earlier link may describe a disk that has since been rolled back or replaced.
         if not self._peers.is_current(link):
             return
-        why = implausible_frame_reason(frame, self._voter.term, self._voter.role, self._log.last_index)
+        read_round = self._voter.read_rounds.latest
+        why = implausible_frame_reason(frame, self._voter.term, self._voter.role, self._log.last_index, read_round)
         if why is not None:
             self._drop_link(link)
             link.close(f"{link.peer} {why}")
@@ -496,7 +512,7 @@ class Replica:
         return self._maintenance.start_backup_copy()
 
     def close(self) -> None:
-        """Answer every proposal, save the applied state if possible, and close the stores. Idempotent.
+        """Answer every proposal and read, save the applied state if possible, and close the stores. Idempotent.
 
         The outcome of a pending proposal is unknown; a queued one is applied nowhere.
         """
@@ -514,6 +530,7 @@ class Replica:
                 if not self._disk_space.full and self._checkpoint.may_commit:
                     self._checkpoint.commit()
         self._proposals.reject_queued(NotAppliedReason.CLOSED)
+        self._voter.read_rounds.reject_all(NotAppliedReason.CLOSED)
         self._proposals.deliver_outcomes()
         self._checkpoint.close()
         self._log.close()

@@ -34,6 +34,7 @@ from fencepost.cluster.raft.progress import Followers
 from fencepost.cluster.raft.proposals import Proposals, append_queued
 from fencepost.cluster.raft.pysyncobj_shim import PeerNode, Post, quorum_timeout_s
 from fencepost.cluster.raft.pysyncobj_translator import RaftCore
+from fencepost.cluster.raft.read_rounds import ReadRounds
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 
@@ -58,7 +59,7 @@ class CommitNotifier:
         self.due_mono_s = _NEVER
 
     def force_send(self) -> None:
-        """Force a send in this tick, because a peer needs different entries."""
+        """Force a send in this tick, because a peer needs different entries or a round of reads has begun."""
         self._sent_last_index = 0
         self._sent_commit_index = 0
 
@@ -112,6 +113,7 @@ class Voter(RaftCore):
         self.leader_transfer = LeaderTransfer(len(members), timing)
         self.followers = Followers(list(self._nodes), voting_rights)
         self.busy_window = BusyWindow()
+        self.read_rounds = ReadRounds(proposals)
         self._notifier = CommitNotifier(timing.commit_delay_s)
         # Followers that applied their backlogs at the same moment would all be slow to acknowledge.
         deferral_factor = 1 - 0.5 * own.rank / len(members)
@@ -139,7 +141,9 @@ class Voter(RaftCore):
         if self.role != "leader" or frame.term != self.term:
             return False
         last_index = self._log.last_index
-        if frame.message != Matched(last_index):
+        if not isinstance(frame.message, Matched) or frame.message.index != last_index:
+            return False
+        if self.read_rounds.awaits(frame.message.read_round):
             return False
         progress = self.followers[peer]
         if progress.next_index != last_index + 1 or not self.followers.counts_for_commit(peer):
@@ -183,6 +187,7 @@ class Voter(RaftCore):
             for peer in self._nodes.values():
                 self.match_index[peer] = majority_index
         self._tick_library()
+        self._advance_reads()
         self._send_if_due()
         if self.leader_transfer.active:
             self._transfer_leadership(successors())
@@ -269,7 +274,7 @@ class Voter(RaftCore):
         self._log.append_from_leader(verdict.new_entries, verdict.truncate_from)
         self._log.clear_floor_if_recovered(term, verdict.matched, append.commit_index)
         # The leader counts this as a copy on disk, so `Replica.step` holds it until the sync.
-        self._send(leader, Matched(verdict.matched))
+        self._send(leader, Matched(verdict.matched, append.read_round))
         # A new leader's commit index, or the end of a repeated batch, can be below what is committed here.
         self.commit_index = max(verdict.commit_index, self.commit_index)
         self._log.set_commit(self.commit_index)
@@ -330,9 +335,17 @@ class Voter(RaftCore):
         self.heartbeat_due_s = self._now_s() + self._timing.heartbeat_s
         self._notifier.record_sent(self._log.last_index, self.commit_index)
         busy_ms = self.busy_window.remaining_ms(self._now_s())
+        read_round = self.read_rounds.latest
         for name in self.followers.positions:
             for batch in self.followers[name].batches(self._log):
-                self._send(self._nodes[name], replace(batch, busy_ms=busy_ms) if busy_ms else batch)
+                self._send(self._nodes[name], replace(batch, busy_ms=busy_ms, read_round=read_round))
+
+    def _advance_reads(self) -> None:
+        """Begin a round of heartbeats for the queued reads, and answer those that are confirmed. Only a leader has any."""
+        if self.read_rounds.begin_round(self._log.last_index):
+            self._notifier.force_send()
+        if self.read_rounds.awaits(self.read_rounds.latest):
+            self.read_rounds.answer_confirmed(self.followers.quorum_read_rounds(), self.applied_index, self.term)
 
     def _send_if_due(self) -> None:
         """As leader, send if the log grew, a peer needs other entries, or a new commit index has waited its delay."""
@@ -357,13 +370,14 @@ class Voter(RaftCore):
         self.election_deadline_s = self._elections.close_busy_window(self._view)
 
     def _leadership_ended(self) -> None:
-        """Postpone the next election, undo speculative changes, and mark appended proposals' outcomes as unknown."""
+        """Postpone the next election, undo speculative changes, fail reads, and mark appended proposals as unknown."""
         # The deadline dates from before this leadership, and would start a pre-vote at once.
         self._postpone_election()
         # The next leader may commit the pending entries or overwrite them. Their effects must not stay in the tables,
         # and their callers can be promised neither outcome.
         self._checkpoint.roll_back_trial()
         self._proposals.mark_pending_unknown()
+        self.read_rounds.reject_all(NotAppliedReason.NOT_LEADER)
         self.busy_window.close(self._now_s())
         # The followers would otherwise wait for the rest of the window before they elect a successor.
         if self.busy_window.may_be_awaited(self._now_s()):

@@ -1,4 +1,4 @@
-"""Fetches many definitions. Each read commits a barrier, so they share requests."""
+"""Fetches many definitions. Each read costs the voters a round trip, so they share requests."""
 
 from collections.abc import Collection
 from contextlib import suppress

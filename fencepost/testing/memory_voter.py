@@ -80,6 +80,8 @@ class MemoryNode:
     async def barrier(self) -> int:
         return self.index
 
+    read_barrier = barrier
+
     def long_work(self) -> AbstractAsyncContextManager[LongWork]:
         return nullcontext(LongWork())
 

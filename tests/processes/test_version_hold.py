@@ -53,7 +53,7 @@ def settled_status(cluster):
         return status and status["owner"] and all(each["suffrage"] == "voter" for each in status["voters"])
 
     wait_for("all voters", all_vote)
-    for _ in range(3):  # each read commits a barrier, which the followers answer, and which carries a due increase
+    for _ in range(3):  # under a hold, a read commits a barrier, which carries a due increase
         run(cluster, "schedules")
     return json.loads(run(cluster, "status", "--json"))
 

@@ -138,7 +138,7 @@ class FakeNode:
         self.announced.append(LongWork())
         return nullcontext(self.announced[-1])
 
-    async def barrier(self) -> int:
+    async def read_barrier(self) -> int:
         """Count the call, then hang or raise if scripted to, or return a fixed index."""
         self.barriers += 1
         if self.barrier_hangs:

@@ -22,7 +22,7 @@ from fencepost.runner.ports import wait_until_applied
 SQLITE: Final = "application/vnd.sqlite3"
 CATCH_UP_TIMEOUT_S: Final = 5.0
 _BARRIER_READ: Final = "/v1/events"
-"""A cheap read, which the owner of any release answers only after a barrier."""
+"""A cheap read, which the owner of any release answers only after it has confirmed its leadership."""
 
 
 class _LeaderStatus(msgspec.Struct):
@@ -65,7 +65,7 @@ async def get_backup(management: Management, request: Request) -> Reply:
 
 
 async def _barrier(management: Management, request: Request, status: Status) -> int | Reply | None:
-    """Have the leader commit a barrier; return a log index at or after it, or None if that cannot be confirmed.
+    """Have the leader pass a read barrier; return a log index at or after it, or None if that cannot be confirmed.
 
     A `Reply` is the owner's refusal of the caller, whose credential this voter may not yet know to be revoked.
     """

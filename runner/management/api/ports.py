@@ -223,6 +223,10 @@ class Member(Node, Protocol):
         """Whether this voter knows that its disk was replaced."""
         ...
 
+    async def read_barrier(self) -> int:
+        """Confirm leadership, so that the next read is linearizable, and return the applied index; raises as `barrier`."""
+        ...
+
     async def replace(self, name: str, disk_id: str, within_s: float) -> int:
         """Admit a voter's replacement disk and return the index of its log entry. Idempotent.
 

@@ -216,7 +216,7 @@ class Management:
         """Confirm leadership within `BARRIER_TIMEOUT_S`. On success the tables contain every committed change."""
         try:
             async with asyncio.timeout(BARRIER_TIMEOUT_S):
-                await self.node.barrier()
+                await self.node.read_barrier()
         except (NotApplied, OutcomeUnknown, TimeoutError):
             return False
         return True

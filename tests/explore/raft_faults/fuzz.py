@@ -16,7 +16,7 @@ from unittest.mock import patch
 import structlog
 
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.raft import progress
+from fencepost.cluster.raft import progress, replica
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
@@ -51,6 +51,7 @@ class Faults:
         self._stall_random = Random(f"stalls {world.random.getstate()}")
         self._transfer_random = Random(f"transfers {world.random.getstate()}")
         self._busy_random = Random(f"long work {world.random.getstate()}")
+        self._read_random = Random(f"reads {world.random.getstate()}")
         self._long_work_chance = self._busy_random.choice((0.0, 0.02))
         older_share = self._busy_random.choice((0.0, 0.5))
         world.without_busy_window = {name for name in world.names if self._busy_random.random() < older_share}
@@ -96,6 +97,7 @@ class Faults:
             self._stall_disk()
         if self._busy_random.random() < self._long_work_chance:
             self._begin_long_work()
+        self._begin_reads()
         self._stall_checkpoint()
         self._interrupt_transfers()
         for name in world.names:
@@ -107,15 +109,20 @@ class Faults:
         self._later.append((self._world.now_s + self._random.random() * at_most_s, act))
 
     def _clients(self, leader: str | None) -> None:
-        """Propose one command or a burst, mostly to the leader, and sometimes start a linearizable read."""
+        """Propose one command or a burst, mostly to the leader."""
         random = self._random
         for _ in range(1 if random.random() < 0.85 else random.randint(3, 25)):
             name = leader if leader and random.random() < 0.8 else random.choice(self._world.names)
             kind = random.choices(("", "rival", "poison"), (90, 8, 2))[0]
             within_s = 0.15 * random.random() if random.random() < 0.1 else math.inf
             self._world.propose(name, size=random.randint(0, 60), kind=kind, within_s=within_s)
-        if random.random() < 0.2:
-            self._world.read_through_barrier(leader or random.choice(self._world.names))
+
+    def _begin_reads(self) -> None:
+        """Often read from each voter that takes itself for the leader, also if it is new or deposed; rarely from others."""
+        for process in self._world.live.values():
+            chance = 0.3 if process.replica.leadership.role == "leader" else 0.01
+            while self._read_random.random() < chance:
+                self._world.reads.begin(process)
 
     def _cut_one(self, _: str | None) -> None:
         """Close a random link and reconnect it later."""
@@ -331,7 +338,9 @@ class _Restart:
 def run_seed(seed: int) -> tuple[list[str], World]:
     """Run one seed and return its violations and final state."""
     small = patch.multiple(progress, MAX_BATCH_BYTES=300, MAX_WINDOW_BYTES=1200)  # many batches from few entries
-    with small, files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
+    # In a third of the seeds, reads commit barriers until every voter has been upgraded.
+    read_rounds = patch.object(replica, "READ_ROUNDS_VERSION", 2 if seed % 3 == 2 else 1)
+    with small, read_rounds, files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
         size, extra_ticks = VOTERS[seed % len(VOTERS)], seed // len(VOTERS) % 2 == 1
         world = World(Path(home), seed, size, TIGHT, extra_ticks=extra_ticks, restored=seed % 7 == 3)
         _run_faults_and_heal(world, mostly_stalls=seed % 5 == 4)
@@ -381,7 +390,8 @@ def _heal(world: World, losses: Losses) -> None:
     leader = world.leader()
     assert leader is not None
     op = world.propose(leader.name)
-    if not world.run_until(lambda: op in world.acknowledged and world.converged(), 10.0):
+    read = world.reads.begin(leader)
+    if not world.run_until(lambda: op in world.acknowledged and read.result is not None and world.converged(), 10.0):
         world.violations.append("no progress after healing")
     losses.check()
     world.check_at_end()
@@ -398,10 +408,11 @@ def quiet() -> None:
 
 def main(first: int, last: int) -> int:
     """Run a range of seeds with logging enabled and print violations."""
-    bad = acknowledged = installed = losses = replaced = 0
+    bad = reads = acknowledged = installed = losses = replaced = 0
     for seed in range(first, last + 1):
         violations, world = run_seed(seed)
         acknowledged += len(world.acknowledged)
+        reads += sum(read.result is not None for read in world.reads.all)
         installed += world.installed
         losses += world.losses
         replaced += world.replaced
@@ -409,8 +420,8 @@ def main(first: int, last: int) -> int:
         for violation in violations[:5]:
             sys.stdout.write(f"seed {seed}: {violation}\n")
     sys.stdout.write(
-        f"{last - first + 1} seeds, {acknowledged} acknowledged, {installed} snapshots, {losses} stores went back, "
-        f"{replaced} disks replaced, {bad} with violations\n"
+        f"{last - first + 1} seeds, {acknowledged} acknowledged, {reads} reads, {installed} snapshots, "
+        f"{losses} stores went back, {replaced} disks replaced, {bad} with violations\n"
     )
     return 1 if bad else 0
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.messages import Append, decode_frame, encode_frame
+from fencepost.cluster.raft import replica
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
@@ -59,7 +60,6 @@ class Process:
         self._flush: Callable[[], None] | None = None  # started and not finished
         self._flushed_s = self._waits_until_s = 0.0
         self.checked = 1
-        self.readers: list[set[str]] = []  # commands that each pending barrier read must see
         self.executor = ManualExecutor()
         self._uses_reserve = True  # it may finish an installation
         self.loop_header_syncs = 0
@@ -189,16 +189,18 @@ class Process:
 
     def received(self, link: End, frame: bytes) -> None:
         if self.name in self._world.without_busy_window:
-            frame = _without_announcement(frame)
+            frame = _without(frame, "busy_ms")
+        if self.machine.version < replica.READ_ROUNDS_VERSION:
+            frame = _without(frame, "read_round")
         self.replica.received(link, frame)
 
     def disconnected(self, link: End) -> None:
         self.replica.disconnected(link)
 
 
-def _without_announcement(frame: bytes) -> bytes:
-    """Return a frame as a release before 0.8.0 reads it."""
+def _without(frame: bytes, field: str) -> bytes:
+    """Return a frame as it is read by a release whose `Append` lacks a field."""
     decoded = decode_frame(frame)
     if not isinstance(decoded.message, Append):
         return frame
-    return encode_frame(replace(decoded, message=replace(decoded.message, busy_ms=0)))
+    return encode_frame(replace(decoded, message=replace(decoded.message, **{field: 0})))

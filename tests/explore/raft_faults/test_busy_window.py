@@ -67,9 +67,10 @@ def test_a_leader_that_was_replaced_inside_its_window_confirms_no_read_or_write(
     assert is_leading(leader)
     barriers = []
     leader.replica.barrier(barriers.append)
+    leader.replica.read_barrier(barriers.append)
     stale = world.propose(leader.name)
     world.run(WINDOW_S + STEP_DOWN_S)
-    assert [isinstance(each, Applied) for each in barriers + world.answers[stale]] == [False, False]
+    assert [isinstance(each, Applied) for each in barriers + world.answers[stale]] == [False, False, False]
     heal(world)
 
 

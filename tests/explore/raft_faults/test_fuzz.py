@@ -11,12 +11,13 @@ SEEDS_PER_TEST = 10
     "first", [pytest.param(n, marks=[pytest.mark.exhaustive] * (n >= 20)) for n in range(0, 40, SEEDS_PER_TEST)]
 )
 def test_no_acknowledged_entry_is_lost_and_no_voter_diverges(first: int) -> None:
-    acknowledged = 0
+    acknowledged = reads = 0
     for seed in range(first, first + SEEDS_PER_TEST):
         violations, world = run_seed(seed)
         assert not violations, f"seed {seed}: {violations[:5]}\nreplay: {replay_line(seed)}"
         acknowledged += len(world.acknowledged)
-    assert acknowledged > SEEDS_PER_TEST, "the faults left no room for work: this shows nothing"
+        reads += sum(read.result is not None for read in world.reads.all)
+    assert min(acknowledged, reads) > SEEDS_PER_TEST, "the faults left no room for work: this shows nothing"
 
 
 def test_a_seed_replays_exactly() -> None:

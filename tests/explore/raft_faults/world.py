@@ -21,6 +21,7 @@ from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.network import Network
 from tests.explore.raft_faults.order import DurabilityChecker
 from tests.explore.raft_faults.process import IO_ERROR, Killed, Process
+from tests.explore.raft_faults.reads import Reads
 from tests.explore.raft_faults.recording import Answered, Event, History, Sent
 from tests.support.state_machine import AppendMachine, appended, last_position
 
@@ -87,6 +88,7 @@ class World:
         self.answered = 0
         self.proposed_to: dict[str, Process] = {}
         self.acknowledged: set[str] = set()
+        self.reads = Reads(self)
         self.refusals: list[tuple[float, Process, str]] = []  # (time, process, peer) of pending refused connections
 
     # ---- processes
@@ -291,25 +293,6 @@ class World:
             self.history.record(Answered(self.proposed_to[op].name, outcome))
         then(outcome)
 
-    def read_through_barrier(self, name: str) -> None:
-        """Start a linearizable read, which `check` requires to see every command acknowledged so far."""
-        process = self.live.get(name)
-        if process is None:
-            return
-        before = set(self.acknowledged)
-
-        def on_barrier(outcome: Outcome) -> None:
-            """If the barrier succeeded, queue the read for the next check."""
-            if isinstance(outcome, Applied):
-                self.history.record(Answered(name, outcome))
-                process.replica.catch_up()
-                process.readers.append(before)
-
-        try:
-            process.replica.barrier(on_barrier)
-        except NotApplied:
-            return
-
     # ---- invariants
 
     def check(self, process: Process) -> None:
@@ -338,11 +321,8 @@ class World:
             self.violations.append(f"{name} leads from a disk that nobody has accepted")
 
     def _read(self, process: Process) -> None:
-        """Perform and check the pending barrier reads, and check the state machine's committed position."""
-        for before in process.readers:
-            if missing := before - set(process.replica.read(appended)):
-                self.violations.append(f"a read on {process.name} misses {sorted(missing)[:3]}")
-        process.readers.clear()
+        """Perform and check the confirmed reads, and check the state machine's committed position."""
+        self.reads.finish_confirmed(process)
         readers_see = process.checkpoint.read(last_position)
         if process.machine.disagrees_with(readers_see):
             self.violations.append(
@@ -377,6 +357,7 @@ class World:
             self.violations.append("a command was applied twice")
         for op, outcomes in self.answers.items():
             self._check_answers(op, outcomes, state)
+        self.reads.check_at_end(state)
 
     def _check_answers(self, op: str, outcomes: list[Outcome], state: list[str]) -> None:
         """Check that a command was answered once, unless its voter died, and that the answer matches `state`."""

@@ -28,6 +28,7 @@ from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
 from fencepost.cluster.membership.addresses import AddressBook
 from fencepost.cluster.node import Node
+from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
 from fencepost.cluster.transport import websocket
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.process.system import SystemClock, log_to_stderr
@@ -42,7 +43,7 @@ FAULTS = ("", "read without barrier", "acknowledge before commit", "deny what is
 class Cells:
     """A replicated map of cells, with the semantics of the checker's model."""
 
-    version = 1
+    version = READ_ROUNDS_VERSION
     lowest_version = 1
 
     def create(self, db: sqlite3.Connection) -> None:
@@ -97,10 +98,10 @@ class ClientFrontend:
             return ["not_done", str(fault)] if self._fault == "deny what is unknown" else ["unknown"]
 
     async def _call(self, key: str, words: list[Any], within_s: float) -> object:
-        """Read a cell after a barrier, or propose a change, and return the result. An enabled fault skips the wait."""
+        """Read a cell after a read barrier, or propose a change, and return the result. An enabled fault skips the wait."""
         if isinstance(from_words(words), Read):
             if not (self._fault == "read without barrier" and self._leads()):
-                await self._node.barrier()
+                await self._node.read_barrier()
             return await self._node.read(lambda db: value_of(db, key))
         command = json.dumps([key, words]).encode()
         if self._fault == "acknowledge before commit" and self._leads():

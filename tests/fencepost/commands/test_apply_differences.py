@@ -31,7 +31,7 @@ def edited(name):
 
 
 async def check_dry_run(folder, count, route="/v1/definitions"):
-    """Check the lines of `count` edited commands, and return the number of barriers that the dry run committed."""
+    """Check the lines of `count` edited commands, and return the number of read barriers of the dry run."""
     owner, _, _ = live_cluster()
     names = [f"s{n}" for n in reversed(range(count))]
     await change(owner, "/v1/apply", {"schedules": [*map(command, names)]}, 1)
@@ -53,7 +53,7 @@ async def check_dry_run(folder, count, route="/v1/definitions"):
     return owner.node.barriers - barriers
 
 
-async def test_a_dry_run_commits_one_barrier_for_each_page(tmp_path):
+async def test_a_dry_run_passes_one_read_barrier_for_each_page(tmp_path):
     assert await check_dry_run(tmp_path, 2 * NAMES_PER_PAGE + 1) == 1 + 3
 
 

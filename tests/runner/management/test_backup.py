@@ -59,7 +59,7 @@ async def test_a_voter_that_cannot_make_a_backup_reports_why() -> None:
 
 
 @pytest.mark.parametrize("asked", [0, 1])
-async def test_a_backup_is_stale_if_the_leader_cannot_commit_a_barrier(asked):
+async def test_a_backup_is_stale_if_the_leader_cannot_confirm_that_it_leads(asked):
     voters = cluster()
     voters[0].node.barrier_raises = OutcomeUnknown()
     assert (await voters[asked].ask("GET", "/v1/backup")).headers["Fencepost-Stale"] == "40"

@@ -386,7 +386,7 @@ async def test_a_stale_voter_does_not_reject_an_unknown_run() -> None:
         insert_run(voter.db, "r1", spec(), NOW_MS, "Active")
         return 41
 
-    voter.node.barrier = catches_up
+    voter.node.read_barrier = catches_up
     assert (await ask()).status == 200
 
 

@@ -143,14 +143,14 @@ async def test_a_deposed_owner_does_not_answer(shop, loses):
             raise NotApplied(NotAppliedReason.NOT_LEADER, "deposed")
         shop.live.owned_by = "node2"
 
-    shop.voter.node.barrier = barrier
+    shop.voter.node.read_barrier = barrier
     reply = await shop.reply(JOB)
     assert (reply.get("status"), reply.get("certainty")) == (503, "not_done")
 
 
 async def test_the_answer_includes_what_was_committed_before_the_confirmation(shop):
     await shop.submit(DELAYED)
-    shop.voter.node.barrier = shop.cancel
+    shop.voter.node.read_barrier = shop.cancel
     assert (await shop.reply(DELAYED))["state"] == "Cancelled"
 
 
