@@ -11,6 +11,7 @@ from pathlib import Path
 from bench.peers import comparison, etcd
 from bench.scenarios import (
     against,
+    apply_cost,
     backlog,
     blocked_work,
     bulk,
@@ -120,6 +121,7 @@ OPTIONAL_SCENARIOS = (
     "schedules",
     "required-schedules",
     "once-cost",
+    "apply-cost",
     "listing",
     "dry-run",
     "recover",
@@ -206,12 +208,14 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--build",
         metavar="COMMIT",
         help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, dry-run, bulk,"
-        " read-cost, once-cost, overload: measure this commit",
+        " read-cost, once-cost, apply-cost, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
     parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
     parser.add_argument("--monthly", type=int, default=10_000, help="once-cost: number of schedules")
+    parser.add_argument("--applied", type=int, nargs="+", default=[1_000, 10_000], help="apply-cost: sizes")
+    parser.add_argument("--per", nargs="+", choices=apply_cost.PERIODS, default=["month"], help="apply-cost: periods")
     parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
     parser.add_argument(
         "--outstanding", type=int, default=100_000, help="outstanding, late: failed or unfinished required runs"
@@ -255,6 +259,9 @@ def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collecti
     if "dry-run" in scenarios:
         print_line(f"\n## Dry run of {dry_run.SCHEDULES:,} changes: median (min-max) of {options.rounds} rounds\n")
         dry_run.run(folder, options.rounds, _builds(options))
+    if "apply-cost" in scenarios:
+        print_line(f"\n## Applying schedules with `once` and `shift`: median (min-max) of {options.rounds} rounds")
+        apply_cost.run(folder, options.rounds, _builds(options)[0], options.applied, options.per)
 
 
 def measure(options: Namespace, folder: Path) -> None:

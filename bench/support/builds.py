@@ -1,8 +1,10 @@
 """The versions of Fencepost that a benchmark compares: this checkout, and another commit."""
 
 import compileall
+import json
 import os
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -22,6 +24,14 @@ class Build(NamedTuple):
     def environ(self) -> dict[str, str]:
         """The environment of a Python process that imports this build, whatever its working directory."""
         return {**ENVIRON, "PYTHONPATH": os.pathsep.join((str(self.source), str(ROOT))), "PYTHONSAFEPATH": "1"}
+
+    def run_probe(self, module: str, *arguments: str) -> dict[str, float]:
+        """Run a module of `bench.support` on this build, and return the JSON that it prints. Raises `Failed`."""
+        argv = [sys.executable, "-m", f"bench.support.{module}", *arguments]
+        process = subprocess.run(argv, env=self.environ, capture_output=True, text=True, check=False)
+        if process.returncode != 0:
+            raise Failed(f"{module} exited with {process.returncode} on {self.title}: {process.stderr.strip()}")
+        return dict(json.loads(process.stdout))
 
 
 CHECKOUT: Final = Build("this checkout", ROOT)

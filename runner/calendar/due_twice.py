@@ -1,24 +1,40 @@
 """Finds two occurrences in one period of `once`, in short steps."""
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Mapping
 from datetime import date, tzinfo
 from functools import lru_cache
+from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from fencepost.models.once import Per
-from fencepost.runner.calendar.expression import parse
+from fencepost.runner.calendar.dst import DstPolicy
+from fencepost.runner.calendar.exclusions import Exclusions
+from fencepost.runner.calendar.expression import Expression, parse
 from fencepost.runner.calendar.fire_times import LAST_S, offset_s
 from fencepost.runner.calendar.local_clock import format_local_time
+from fencepost.runner.calendar.months import at_midnight, selected_months
+from fencepost.runner.calendar.pinned_zone import periods_of
 from fencepost.runner.calendar.timing import Timing, next_run
-from fencepost.runner.calendar.wall import DAY_S
+from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL, count_wall_times
 from fencepost.runner.local_dates import Dates, local_date, period_dates
-from fencepost.runner.schedule_spec import Cron, Every, TriggerSpec
+from fencepost.runner.schedule_spec import AnyOf, Cron, Every
 
 HORIZON_DAYS: Final = 6 * 366
 """An interval of 30 days can take nearly six years to fall twice in a month."""
 STEP: Final = 20
 """Occurrences between two yields."""
 _DAY_MS: Final = DAY_S * 1000
+_MONTH_DAYS: Final = 30
+_YEAR_DAYS: Final = 366
+_LONGEST_DAYS: Final[Mapping[Per, int]] = {"day": 1, "week": 7, "month": 31, "quarter": 92, "year": _YEAR_DAYS}
+
+
+class _ClockChange(NamedTuple):
+    """At `at_s`, the wall time jumps from `before_s` to `after_s`."""
+
+    at_s: int
+    before_s: int
+    after_s: int
 
 
 class DueTwice(NamedTuple):
@@ -75,25 +91,86 @@ def _due_twice(timing: Timing, per: Per, first_ms: int, second_ms: int) -> DueTw
     return DueTwice(per, first, second, is_clock_set_back=isinstance(timing.trigger, Cron) and first_s == second_s)
 
 
-def _spans_to_search(timing: Timing, per: Per, first_ms: int) -> Iterator[tuple[int, int]]:
-    if per != "day" or not _is_at_most_daily(timing.trigger):
-        yield first_ms, first_ms + HORIZON_DAYS * _DAY_MS
-        return
-    # Only a clock change can put two of its runs on one date. This spares the usual daily job two thousand searches.
-    for day in _days_of_clock_changes(timing.zone, first_ms // _DAY_MS):
-        yield max((day - 2) * _DAY_MS, first_ms), (day + 3) * _DAY_MS
+def _spans_to_search(timing: Timing, per: Per, first_ms: int) -> list[tuple[int, int]]:
+    """Return the parts of the horizon that the trigger's form does not rule out. For most schedules there is none."""
+    until_ms = first_ms + HORIZON_DAYS * _DAY_MS
+    changes = _risky_clock_changes(timing, per, first_ms // 1000)
+    if changes is None:
+        return [(first_ms, until_ms)]
+    reach_ms = (_LONGEST_DAYS[per] + 2) * _DAY_MS  # no clock change reaches two days
+    times_ms = (change.at_s * 1000 for change in changes)
+    return [(max(at_ms - reach_ms, first_ms), min(at_ms + reach_ms, until_ms)) for at_ms in times_ms]
 
 
-def _is_at_most_daily(trigger: TriggerSpec) -> bool:
-    if isinstance(trigger, Cron):
-        expression = parse(trigger.expression)
-        return len(expression.minutes_of_day) == len(expression.seconds) == 1
-    return isinstance(trigger, Every) and trigger.interval_s >= DAY_S
+def _risky_clock_changes(timing: Timing, per: Per, first_s: int) -> list[_ClockChange] | None:
+    """Return the clock changes that could put two runs in a period; None if that could happen without one."""
+    # Whole years, which schedules with different first runs share.
+    first_year = max(first_s - 2 * DAY_S, 0) // (_YEAR_DAYS * DAY_S)
+    days = range(first_year * _YEAR_DAYS - 2, (first_year + 1) * _YEAR_DAYS + HORIZON_DAYS + 4)
+    if days.stop + _YEAR_DAYS > LAST_S // DAY_S:
+        return None
+    changes = _clock_changes(timing.zone, days)
+    trigger = timing.trigger
+    if isinstance(trigger, Every):
+        if trigger.interval_s < _LONGEST_DAYS[per] * DAY_S:
+            return None
+        return [each for each in changes if _can_change_date(each, trigger, first_s)]
+    parts = trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
+    crons = tuple(part.expression for part in parts if isinstance(part, Cron))
+    if len(crons) < len(parts) or not all(map(_has_one_time_of_day, crons)):
+        return None
+    if _has_two_dates(tuple(map(at_midnight, crons)), timing.exclusions, per, days):
+        return None
+    expressions = [parse(cron) for cron in crons]
+    return [each for each in changes if any(_adds_run_to_date(each, one, timing.policy) for one in expressions)]
+
+
+def _has_one_time_of_day(cron: str) -> bool:
+    expression = parse(cron)
+    return len(expression.minutes_of_day) == len(expression.seconds) == 1
+
+
+@lru_cache(maxsize=1024)
+def _has_two_dates(crons: tuple[str, ...], exclusions: Exclusions, per: Per, days: range) -> bool:
+    """Return whether the expressions match twice in a period, not counting dates that are wholly excluded."""
+    if per == "day" and len(crons) == 1:
+        return False
+    since = date.fromordinal(EPOCH_ORDINAL + days.start)
+    months = (month for cron in crons for month in selected_months(cron, since, len(days) // _MONTH_DAYS + 2))
+    periods: set[Dates] = set()
+    for ordinal in chain.from_iterable(month.ordinals for month in months):
+        midnight_s = (ordinal - EPOCH_ORDINAL) * DAY_S
+        excluded = exclusions.covering(midnight_s)
+        if excluded is not None and excluded[1] >= midnight_s + DAY_S:
+            continue
+        period = period_dates(per, date.fromordinal(ordinal))
+        if period in periods:
+            return True
+        periods.add(period)
+    return False
+
+
+def _adds_run_to_date(change: _ClockChange, expression: Expression, policy: DstPolicy) -> bool:
+    """Return whether a clock change repeats a match, or postpones one to the next date."""
+    if change.after_s < change.before_s:
+        is_risky = policy.fold == "both" or expression.wildcard
+    else:
+        is_risky = change.before_s // DAY_S != change.after_s // DAY_S
+    return is_risky and count_wall_times(expression, *sorted((change.before_s, change.after_s))) is not None
+
+
+def _can_change_date(change: _ClockChange, trigger: Every, first_s: int) -> bool:
+    """Return False if an interval is a whole number of days, and a clock change does not take it across midnight."""
+    if trigger.interval_s % DAY_S != 0:
+        return True
+    since_change_s = first_s - change.at_s
+    return (change.before_s + since_change_s) // DAY_S != (change.after_s + since_change_s) // DAY_S
 
 
 @lru_cache(maxsize=256)
-def _days_of_clock_changes(zone: tzinfo, first_day: int) -> tuple[int, ...]:
-    """Return the UTC days, counted from 1970, during which a zone changes its offset."""
-    days = range(first_day - 1, min(first_day + HORIZON_DAYS, LAST_S // DAY_S))
-    offsets_s = [offset_s(zone, day * DAY_S) for day in days]
-    return tuple(day for day, before, after in zip(days, offsets_s, offsets_s[1:], strict=False) if before != after)
+def _clock_changes(zone: tzinfo, days: range) -> tuple[_ClockChange, ...]:
+    """Return a zone's changes of offset on these UTC days, which are counted from 1970."""
+    periods = periods_of(zone, days.start * DAY_S, days.stop * DAY_S)
+    return tuple(
+        _ClockChange(new.from_s, new.from_s + old.offset_s, new.from_s + new.offset_s) for old, new in pairwise(periods)
+    )

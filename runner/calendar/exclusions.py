@@ -119,6 +119,7 @@ def parse_dates(text: str) -> DateRange | None:
     return DateRange(first, last)
 
 
+@lru_cache(maxsize=1024)
 def parse_exclusion(text: str) -> Entry:
     """Parse one item of `exclude`: a calendar name, dates or a weekly window. Raises BadExpression if invalid."""
     if len(text) > MAX_CHARS:

@@ -7,6 +7,7 @@ reached before it reveals a gap (the clock moved forward) or a fold (it moved ba
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, tzinfo
+from functools import lru_cache
 from typing import Final, Literal
 
 from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
@@ -51,6 +52,19 @@ def cron_fire_times(
     Stops near the year 9996, or after 48 years without a match. That bounds the work per result, even for an expression
     that always falls in a DST gap (`* 2 31 3 */7` in Berlin).
     """
+    # Far from a clock change, each wall time is exactly one instant, and they have the same order.
+    last_s = LAST_S - 3 * DAY_S
+    if FIRST_S < after_s < last_s and (offset := steady_offset_s(zone, after_s // DAY_S)) is not None:
+        for wall_s in wall_times(expression, after_s + offset + 1, last_s):
+            if (offset := steady_offset_s(zone, wall_s // DAY_S)) is None:
+                break
+            after_s = wall_s - offset
+            yield FireTime(after_s)
+    yield from fire_times_by_period(expression, zone, after_s, policy)
+
+
+def fire_times_by_period(expression: Expression, zone: tzinfo, after_s: int, policy: DstPolicy) -> Iterator[FireTime]:
+    """Yield the same as `cron_fire_times`, by a slower method that is also right at clock changes."""
     # Start a day early: any gap or fold that affects `after_s` began within a day of it.
     cursor_s = max(after_s, FIRST_S) - DAY_S
     reached_s: int | None = None
@@ -62,7 +76,8 @@ def cron_fire_times(
             return
         if day * DAY_S - 2 * DAY_S > cursor_s:
             cursor_s, reached_s = day * DAY_S - 2 * DAY_S, None
-        today = offset_periods(zone, cursor_s)
+        # A change exactly at the end of these 24 hours belongs to the next, with the matches that follow it.
+        today = tuple(each for each in offset_periods(zone, cursor_s) if each.from_s < each.to_s)
         # A repeated wall time recurs within a day.
         ahead = today + offset_periods(zone, cursor_s + DAY_S) if last_pass else ()
         for index, period in enumerate(today, start=1):
@@ -82,6 +97,13 @@ def offset_s(zone: tzinfo, at_s: int) -> int:
     offset = datetime.fromtimestamp(at_s, zone).utcoffset()
     assert offset is not None, "a zone with rules always has an offset"
     return offset.days * DAY_S + offset.seconds
+
+
+@lru_cache(maxsize=4096)
+def steady_offset_s(zone: tzinfo, day: int) -> int | None:
+    """Return the UTC offset on a day, counted from 1970; None if it changes then, or within two days on either side."""
+    offsets_s = {offset_s(zone, each * DAY_S) for each in range(day - 2, day + 4)}
+    return offsets_s.pop() if len(offsets_s) == 1 else None
 
 
 def offset_periods(zone: tzinfo, from_s: int) -> tuple[OffsetPeriod, ...]:

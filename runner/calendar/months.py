@@ -19,9 +19,13 @@ class Month(NamedTuple):
 
 def selected_months(cron: str, since: date, count: int) -> tuple[Month, ...]:
     """Return the months that an expression selects, among `count` consecutive ones from that of `since`."""
+    return _list_months(at_midnight(cron), since.replace(day=1), count)
+
+
+def at_midnight(cron: str) -> str:
+    """Return an expression with the same dates, as a cache key. Thousands may differ only in their time of day."""
     *_, day, month, weekday = split_fields(cron)
-    # Thousands of schedules may differ only in their time of day.
-    return _list_months(f"0 0 {day} {month} {weekday}", since.replace(day=1), count)
+    return f"0 0 {day} {month} {weekday}"
 
 
 @lru_cache(maxsize=256)

@@ -77,6 +77,8 @@ def find_omitted(old: Timing, new: Timing, per: Per, now_ms: int, after_ms: int)
     for _ in range(_MAX_SEARCHES):
         if (former := next_run(old, now_ms)) is None:
             return
+        if following is not None and (following.at_ms, new.zone) == (former.at_ms, old.zone):
+            return  # the new calendar's first run is the one that was expected
         omission = Omission(former.at_ms, offset_s(old.zone, former.at_ms // 1000), per)
         dates = dates_of(omission)
         if following is not None and day_of(new, following.at_ms) < dates.first:

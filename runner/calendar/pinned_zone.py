@@ -23,7 +23,7 @@ class Period(NamedTuple):
     offset_s: int
 
 
-class Pin(msgspec.Struct, frozen=True, array_like=True):
+class Pin(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     """A zone's offsets from the first period to `until_s`, exclusive. Its JSON is `Schedule.zone_offsets`."""
 
     zone: str

@@ -1,10 +1,15 @@
 """Moves an occurrence from its nominal time to a business day. See runner/planning/DESIGN.md."""
 
+import math
+from bisect import bisect_right
 from datetime import tzinfo
+from functools import lru_cache
+from itertools import accumulate
 
 from fencepost.models.shift import MAX_MOVE_DAYS
+from fencepost.runner.calendar.exclusions import Exclusions
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import offset_periods, offset_s
+from fencepost.runner.calendar.fire_times import offset_periods, offset_s, steady_offset_s
 from fencepost.runner.calendar.timing import BusinessDays, Timing
 from fencepost.runner.calendar.wall import DAY_S, wall_times
 from fencepost.runner.schedule_spec import AnyOf, Cron
@@ -49,6 +54,28 @@ def end_of_day_ms(timing: Timing, day: int) -> int:
     return _utc_s(timing.zone, midnight_s, is_last_pass=False) * 1000 - 1
 
 
+@lru_cache(maxsize=256)
+def last_day_at_risk(shift: BusinessDays) -> float:
+    """Return a `local_day` after which every occurrence finds a business day. It may be later than the true one.
+
+    It is `-inf` for the usual calendar, and `inf` if the weekly exclusions alone leave too few business days.
+    """
+    weekly = Exclusions(week=shift.closed.week)
+    is_open = [weekly.covering(day * DAY_S) is None for day in range(7 + MAX_MOVE_DAYS)]
+    fewest_open = min(sum(is_open[first : first + MAX_MOVE_DAYS + 1]) for first in range(7))
+    spare_days = fewest_open - (shift.days + 1)
+    if spare_days < 0:
+        return math.inf
+    # Only more holidays than that within one move's reach can leave too few.
+    closures = [range(from_s // DAY_S, to_s // DAY_S) for from_s, to_s in shift.closed.dates]
+    holidays_before = list(accumulate(map(len, closures), initial=0))
+    for index, closure in reversed(list(enumerate(closures))):
+        beyond_reach = bisect_right(closures, closure.start + MAX_MOVE_DAYS, key=lambda each: each.start)
+        if holidays_before[beyond_reach] - holidays_before[index] > spare_days:
+            return closure[-1] + MAX_MOVE_DAYS
+    return -math.inf
+
+
 def _moved_day(shift: BusinessDays, day: int) -> int | None:
     step = 1 if shift.to == "next" else -1
     remaining = shift.days
@@ -64,8 +91,9 @@ def _moved_day(shift: BusinessDays, day: int) -> int | None:
 
 def _intended_wall_s(timing: Timing, at_s: int) -> int:
     """Return an occurrence's wall time or, if it replaces one in a DST gap, that one. The gap does not move with it."""
-    wall_s = at_s + offset_s(timing.zone, at_s)
-    gap_start_s = at_s + offset_s(timing.zone, at_s - 1)
+    zone = timing.zone
+    wall_s = at_s + offset_s(zone, at_s)
+    gap_start_s = at_s + offset_s(zone, at_s - 1)
     parts = timing.trigger.triggers if isinstance(timing.trigger, AnyOf) else (timing.trigger,)
     for part in parts:
         if gap_start_s < wall_s and isinstance(part, Cron):
@@ -77,6 +105,8 @@ def _intended_wall_s(timing: Timing, at_s: int) -> int:
 
 def _utc_s(zone: tzinfo, wall_s: int, *, is_last_pass: bool) -> int:
     """Convert a wall time to UTC. One in a DST gap becomes the end of the gap."""
+    if (offset := steady_offset_s(zone, wall_s // DAY_S)) is not None:
+        return wall_s - offset
     periods = [period for days in (-1, 0) for period in offset_periods(zone, wall_s + days * DAY_S)]
     passes = [wall_s - each.offset_s for each in periods if each.from_s <= wall_s - each.offset_s < each.to_s]
     if passes:

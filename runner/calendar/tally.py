@@ -7,8 +7,8 @@ from itertools import pairwise, takewhile
 
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
 from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.fire_times import FIRST_S, LAST_S, OffsetPeriod, offset_periods
-from fencepost.runner.calendar.timing import Skip, Timing, is_offset_stable, occurrences
+from fencepost.runner.calendar.fire_times import FIRST_S, LAST_S, OffsetPeriod, offset_periods, steady_offset_s
+from fencepost.runner.calendar.timing import Skip, Timing, occurrences
 from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import Cron, Every
 
@@ -88,7 +88,7 @@ def _split_near_changes(tz: tzinfo, period: OffsetPeriod) -> Iterator[tuple[Offs
 
     A change affects only times that are no further from it than the size of the shift.
     """
-    if is_offset_stable(tz, period.from_s):
+    if steady_offset_s(tz, period.from_s // DAY_S) is not None:
         yield period, False
         return
     from_s = period.from_s

@@ -14,7 +14,14 @@ from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
 from fencepost.runner.calendar.errors import BadExpression, Key
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import HORIZON_S, LAST_S, cron_fire_times, offset_periods, offset_s
+from fencepost.runner.calendar.fire_times import (
+    HORIZON_S,
+    LAST_S,
+    cron_fire_times,
+    offset_periods,
+    offset_s,
+    steady_offset_s,
+)
 from fencepost.runner.calendar.local_clock import format_local_time, format_wall_time, is_in_fold, is_second_pass
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
@@ -24,7 +31,6 @@ from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual
 MAX_SKIPS: Final = 150
 """The number of skips after which `next_run` gives up. An excluded interval of any length counts as a few."""
 
-HOUR_S: Final = 3_600
 Rule = Literal["gap", "fold", "excluded"]
 Skip = Literal["dst_gap", "excluded"]
 
@@ -206,17 +212,12 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
             yield min(same, key=lambda each: each.skipped is not None)  # skipped only if every trigger skips it
         return
     if isinstance(trigger, Cron):
-        stable_until_s = checked_until_s = after_ms // 1000
         for fire_time in cron_fire_times(parse(trigger.expression), tz, after_ms // 1000, timing.policy):
             rule: Rule | None = None
             if fire_time.replaces_gap or fire_time.skipped is not None:
                 rule = "gap"
-            elif fire_time.at_s >= stable_until_s:
-                # A repeated wall time is always within a day of a clock change.
-                if fire_time.at_s >= checked_until_s:
-                    stable_until_s = fire_time.at_s + (DAY_S if is_offset_stable(tz, fire_time.at_s) else 0)
-                    checked_until_s = fire_time.at_s + HOUR_S  # the check is expensive near a change, so do it hourly
-                rule = "fold" if is_in_fold(fire_time.at_s * 1000, tz) else None
+            elif steady_offset_s(tz, fire_time.at_s // DAY_S) is None and is_in_fold(fire_time.at_s * 1000, tz):
+                rule = "fold"
             yield Occurrence(fire_time.at_s * 1000, rule, fire_time.skipped)
         return
     if not isinstance(trigger, After | Manual | OnEvents):  # these fire on events, not at times
@@ -241,11 +242,6 @@ def _interval_times(trigger: Every, anchor_ms: int, after_ms: int) -> range:
 def _at_ms(occurrence: Occurrence) -> int:
     """Return the scheduled time, as the key for merging the occurrences of several triggers."""
     return occurrence.at_ms
-
-
-def is_offset_stable(tz: tzinfo, at_s: int) -> bool:
-    """Return whether the offset is constant from one day before a time until two days after it."""
-    return all(len(offset_periods(tz, at_s + days * DAY_S)) == 1 for days in (-1, 0, 1))
 
 
 def _excluded_until_ms(exclusions: Exclusions, tz: tzinfo, at_ms: int) -> int:

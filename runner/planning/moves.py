@@ -44,9 +44,9 @@ def placements(row: Schedule, after_ms: int) -> Iterator[Placed]:
         BadExpression: as `occurrences` does.
     """
     timing, moves = stored_timing(row), row.move_state
-    own = _own_occurrences(row, timing, after_ms)
-    carried = (Occurrence(at_ms) for at_ms in moves.carried if at_ms > after_ms)
-    nominal = (next(same) for _, same in groupby(merge(carried, own, key=_at_ms), key=_at_ms))
+    nominal = _own_occurrences(row, timing, after_ms)
+    if carried := [Occurrence(at_ms) for at_ms in moves.carried if at_ms > after_ms]:
+        nominal = (next(same) for _, same in groupby(merge(carried, nominal, key=_at_ms), key=_at_ms))
     placed = (_unless_lost(row, moves, place(timing, moves, each)) for each in nominal)
     return placed if timing.shift is None else _in_order(placed)
 

@@ -3,7 +3,7 @@
 The owner calls these at the time of the change, after planning what is due. See DESIGN.md.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from typing import Final
@@ -36,10 +36,10 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     """
     start = planning_start(spec, row, replace(head, now_ms=now_ms), VERSION)
     timing = timing_of(spec, start.anchor_ms, start.defined_ms, offsets=None if row is None else row.zone_offsets)
-    moves, coming_ms = (Moves(edited_ms=now_ms), []) if row is None else _survey(row, head, now_ms)
     watermark_ms = 0 if row is None else row.watermark_ms
     is_continued = row is not None and (row.deleted_ms is None or row.was_pruned) and bool(row.spec.shift)
     passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
+    moves, coming_ms = (Moves(edited_ms=now_ms), []) if row is None else _survey(row, head, now_ms, passed_ms)
     lost_ms: list[int] = []
     if head.restored_ms is not None:  # the lost cluster may have had this very definition
         lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
@@ -179,10 +179,11 @@ def _is_idle(row: Schedule) -> bool:
     return row.reached_max_runs or row.spec.shadow
 
 
-def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
+def _survey(row: Schedule, head: Head, now_ms: int, wanted_ms: Sequence[int] = ()) -> tuple[Moves, list[int]]:
     """Return a schedule's state as its current definition leaves it, and the nominal times that are still to come soon.
 
     The state carries the undecided occurrences whose nominal times have passed, unless a pause excuses them.
+    The search for times goes only as far as the last of `wanted_ms` and of the carried ones.
     """
     moves = replace(row.move_state, edited_ms=now_ms, overdue=(), paused_until_ms=0)
     coming_ms = [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
@@ -190,7 +191,8 @@ def _survey(row: Schedule, head: Head, now_ms: int) -> tuple[Moves, list[int]]:
         return replace(moves, carried=tuple(at_ms for at_ms in coming_ms if at_ms > now_ms)), []
     lost_until_ms = 0
     with suppress(BadExpression):  # the stored zone is not installed any more, and this edit may be the repair
-        coming_ms = list(_nominal_times(row, placing.due_until_ms(row, now_ms), now_ms + MAX_MOVE_MS))
+        until_ms = min(max([now_ms, *wanted_ms, *moves.carried]), now_ms + MAX_MOVE_MS)
+        coming_ms = list(_nominal_times(row, placing.due_until_ms(row, now_ms), until_ms))
         if head.restored_ms is not None:
             after_ms = max(row.watermark_ms, head.restored_ms - MAX_MOVE_MS)
             lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
@@ -206,9 +208,9 @@ def _due_until_ms(row: Schedule, now_ms: int) -> int:
 
 
 def _nominal_times(row: Schedule, after_ms: int, until_ms: int) -> Iterator[int]:
-    if row.reached_max_runs:
-        return
     last_ms = until_ms if row.spec.shift else row.move_state.until_ms
+    if row.reached_max_runs or last_ms <= after_ms:
+        return
     for each in takewhile(lambda each: each.at_ms <= last_ms, placing.placements(row, after_ms)):
         if each.skipped not in {"excluded", "dst_gap"}:
             yield each.at_ms
@@ -224,8 +226,14 @@ def _moved_by(timing: Timing, after_ms: int, due_ms: int) -> list[int]:
     """Return the nominal times after `after_ms` that move to `due_ms` or earlier."""
     if timing.shift is None or timing.shift.to == "next":
         return []
-    nearby = takewhile(lambda each: each.at_ms <= due_ms + MAX_MOVE_MS, occurrences(timing, after_ms))
-    return [each.at_ms for each in nearby if (moved_ms(timing, each.at_ms) or each.at_ms) <= due_ms]
+    found_ms = []
+    for each in takewhile(lambda each: each.at_ms <= due_ms + MAX_MOVE_MS, occurrences(timing, after_ms)):
+        to_ms = moved_ms(timing, each.at_ms)
+        if (to_ms or each.at_ms) <= due_ms:
+            found_ms.append(each.at_ms)
+        elif to_ms is not None and to_ms > due_ms + 2 * DAY_MS:
+            break  # no later occurrence moves to an earlier date
+    return found_ms
 
 
 def _due_ms(timing: Timing, moves: Moves, at_ms: int) -> int:

@@ -15,6 +15,7 @@ from fencepost.runner.calendar.exclusions import (
     MAX_ENTRIES,
     CalendarRef,
     DateRange,
+    Entry,
     compile_exclusions,
     parse_dates,
     parse_exclusion,
@@ -50,6 +51,7 @@ class Calendars:
         self._named: dict[str, NamedDates] = {}
         self._dates: dict[str, tuple[DateRange, ...]] = {}
         self._copied_dates = 0
+        self._checked: set[tuple[Entry, ...]] = set()
 
     @classmethod
     def of(cls, bodies: Iterable[CalendarBody]) -> Self:
@@ -69,9 +71,11 @@ class Calendars:
         self._dates[body.name] = tuple(_parse_calendar_entry(index, i, text) for i, text in enumerate(body.dates))
         self._named[body.name] = NamedDates(body.name, body.dates)
 
-    def dates(self, names: Iterable[str]) -> dict[str, tuple[DateRange, ...]]:
-        """Return the parsed dates of the named calendars."""
-        return {name: self._dates[name] for name in names}
+    def check_exclusions(self, entries: tuple[Entry, ...]) -> None:
+        """Raise BadExpression if the entries cannot be combined. Schedules with equal ones share the check."""
+        if entries not in self._checked:
+            compile_exclusions(entries, self._dates)
+            self._checked.add(entries)
 
     def copy_for_schedule(self, name: str, keys: Keys) -> NamedDates:
         """Return a calendar and count its dates toward `MAX_COPIED_DATES`; raises InvalidDefinition if undefined or over that."""
@@ -169,7 +173,7 @@ def referenced_calendars(body: ScheduleBody, calendars: Calendars) -> tuple[Name
     for i, each in enumerate(entries):
         if isinstance(each, CalendarRef) and each.name not in taken:
             taken[each.name] = calendars.copy_for_schedule(each.name, ("exclude", i))
-    _with_key_path(("exclude",), partial(compile_exclusions, entries, calendars.dates(taken)))
+    _with_key_path(("exclude",), partial(calendars.check_exclusions, tuple(entries)))
     return tuple(taken.values())
 
 

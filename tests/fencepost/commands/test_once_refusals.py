@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.schedule_spec import Cron
+from fencepost.runner.schedule_spec import Every
 from fencepost.schedules import validation
 from fencepost.schedules.schedule_file import load_schedules
 from tests.support.deployments import Site, advised_keys, hourly, toml_file
@@ -136,5 +136,5 @@ def test_validate_finds_a_shared_id(site):
 
 
 def test_a_long_search_yields_regularly():
-    steps = sum(1 for _ in find_due_twice(Timing(Cron("0 6 * * 1"), "UTC"), "week", 0))
+    steps = sum(1 for _ in find_due_twice(Timing(Every(7 * 86_400 - 1), "UTC"), "week", 0))
     assert steps >= 6 * 52 // STEP

@@ -92,6 +92,17 @@ def test_any_starting_point_gives_the_same_occurrences(name: str) -> None:
             assert next(cron_fire_times(parse(text), zone(name), each.at_s - 1)) == each
 
 
+@pytest.mark.parametrize("days_before", [1, 2, 3, 7])
+@pytest.mark.parametrize("policy", [DstPolicy(fold="first"), DstPolicy(fold="last")])
+@pytest.mark.parametrize("text", ["0 2 * * *", "0 2,3 * * *"])
+def test_a_search_from_whole_days_before_a_gap_finds_its_run_once(
+    text: str, policy: DstPolicy, days_before: int
+) -> None:
+    change_s = int(datetime(2027, 3, 28, 1, tzinfo=UTC).timestamp())
+    walk = cron_fire_times(parse(text), zone("Europe/Berlin"), change_s - days_before * 86_400, policy)
+    assert [each.at_s for each in islice(walk, 20)].count(change_s) == 1
+
+
 def test_the_rule_that_applied_is_named() -> None:
     def following(expression: str, after: str) -> tuple[str, str | None]:
         after_ms = int(datetime.fromisoformat(after).timestamp() * 1000)

@@ -23,7 +23,7 @@ from fencepost.runner.management.deployment.checks.once_chains import Calendar
 from fencepost.runner.management.deployment.checks.once_frequency import may_need_search
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.forms.due_times import scheduled_now_ms
-from fencepost.runner.schedule_spec import After, ScheduleSpec
+from fencepost.runner.schedule_spec import After, ScheduleSpec, changed_keys
 
 _ANY_ZONE: Final = timedelta(days=2)
 
@@ -101,10 +101,22 @@ def onces_of(row: Schedule) -> list[Once]:
 def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
     rows = filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name)))
     if spec.once or any(onces_of(row) or row.omitted for row in rows):
-        return not context.is_unchanged(spec)
+        return not (context.is_unchanged(spec) or _edits_only_business_days(context, spec))
     return may_need_search(context, spec) or (
         spec.full_name in context.created and bool(_known_dependants(context, spec))
     )
+
+
+def _edits_only_business_days(context: Context, spec: ScheduleSpec) -> bool:
+    """Return whether an edit, such as a new holiday, leaves every period its occurrence, and none needs a new review."""
+    row = context.plan.live_row(spec)
+    if row is None or not spec.shift or spec.full_name in context.plan.replaced:
+        return False
+    if row.omitted or replaced_periods(row):
+        return False
+    if row.move_state.unmoved_until_ms > context.commit.now_ms:
+        return False  # an occurrence that predates `shift` is skipped on a holiday
+    return set(changed_keys(row.spec, spec)) <= {"exclude", "calendar"}
 
 
 def _known_dependants(context: Context, spec: ScheduleSpec) -> list[tuple[Per, Schedule]]:

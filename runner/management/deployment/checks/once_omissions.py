@@ -117,6 +117,8 @@ def _without_unshifted(edit: OnceEdit, head: Head) -> OnceEdit:
 
 
 def _last_unshifted_ms(timing: Timing, moves: Moves, after_ms: int) -> int:
+    if moves.unmoved_until_ms <= after_ms:
+        return after_ms
     unmoved = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
     skipped = takewhile(lambda each: place(timing, moves, each).skipped is not None, unmoved)
     return max((each.at_ms for each in skipped), default=after_ms)

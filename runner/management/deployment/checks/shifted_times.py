@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
-from fencepost.runner.calendar.shifting import is_excluded, moved_ms
+from fencepost.runner.calendar.shifting import is_excluded, last_day_at_risk, local_day, moved_ms
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Run, Schedule
@@ -124,6 +124,8 @@ def _has_run_or_is_stranded(context: Context, row: Schedule, at_ms: int) -> bool
 
 def _without_business_day(timing: Timing, moves: Moves, after_ms: int) -> list[int]:
     """Return the coming occurrences that will be skipped because every day in their reach is excluded."""
+    if timing.shift is None or last_day_at_risk(timing.shift) < local_day(timing, after_ms) - 1:
+        return []  # the margin is for a clock change that takes the date back
     placed = (place(timing, moves, each) for each in islice(occurrences(timing, after_ms), _MAX_COMING))
     return [each.at_ms for each in placed if each.skipped == NO_BUSINESS_DAY and each.at_ms not in moves.overdue]
 
@@ -131,7 +133,9 @@ def _without_business_day(timing: Timing, moves: Moves, after_ms: int) -> list[i
 def _not_shifted(timing: Timing, row: Schedule | None, moves: Moves, now_ms: int) -> Iterator[tuple[Code, int, int]]:
     """Yield the occurrences that a new `shift` leaves alone, although one of their two times is still to come."""
     has_run_past = row is not None and row.deleted_ms is None
-    for each in takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, now_ms - MAX_MOVE_MS)):
+    can_postpone = timing.shift is not None and timing.shift.to == "next"
+    after_ms = now_ms - MAX_MOVE_MS if can_postpone else now_ms
+    for each in takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms)):
         due_ms = moved_ms(timing, each.at_ms) or each.at_ms
         if due_ms == each.at_ms or max(due_ms, each.at_ms) <= now_ms:
             continue
