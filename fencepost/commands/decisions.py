@@ -24,7 +24,7 @@ _CAUSES: Final = {
 
 
 def register(commands: Commands) -> None:
-    description = "List the runs and skipped occurrences that await a decision, with their errors and commands."
+    description = "List the work that awaits a decision. Each run or range of skips has its errors and commands."
     decisions = add_read(commands, "decisions", description, _list_decisions)
     decisions.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
     description = "show only this schedule, and the dependants that no longer wait for it"
