@@ -198,7 +198,7 @@ OPERATIONS: Final = {
     ),
     ("POST", "/v1/enable"): _change("enable", "Resume a schedule"),
     ("POST", "/v1/disable"): _change("disable", "Pause a schedule"),
-    ("POST", "/v1/trigger"): _change("trigger", "Run a schedule now, or send a test notification"),
+    ("POST", "/v1/trigger"): _change("trigger", "Run a schedule now, or send a test notification", stale=True),
     ("POST", "/v1/backfill"): _change(
         "backfill",
         "Run past occurrences that never launched",

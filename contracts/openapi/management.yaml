@@ -1127,7 +1127,8 @@ paths:
       - name: schedule
         in: query
         required: false
-        description: 'NAMESPACE/NAME: only changes to this schedule''s definition.'
+        description: 'NAMESPACE/NAME: only changes to this schedule''s definition and, with `changes`, to its runs
+          and skips.'
         schema:
           type: string
           pattern: ^[^/]+/[^/]+$
@@ -1984,7 +1985,7 @@ paths:
         - operator
       parameters:
       - $ref: '#/components/parameters/because'
-      - $ref: '#/components/parameters/key'
+      - $ref: '#/components/parameters/key_of_change'
       - $ref: '#/components/parameters/min_version'
       requestBody:
         description: At most 1048576 bytes.
@@ -1997,12 +1998,16 @@ paths:
         '200':
           description: Success.
           headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Relayed:
               $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Triggered'
+                anyOf:
+                - $ref: '#/components/schemas/Triggered'
+                - $ref: '#/components/schemas/TriggerPreview'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -8306,6 +8311,10 @@ components:
           - string
           - 'null'
           default: null
+        dry_run:
+          description: report what the schedule's `once` would make of the run, without starting it.
+          type: boolean
+          default: false
     MatchForm:
       description: A run, or a Scheduled job, that matches a selection.
       type: object
@@ -12382,6 +12391,56 @@ components:
           - string
           - 'null'
           default: null
+    TriggerPreview:
+      description: The result of a trigger's dry run, which changes nothing. Without `once`, its fields are null.
+      type: object
+      properties:
+        dry_run:
+          type: boolean
+          const: true
+        period:
+          description: the label of the period that the run would take.
+          type:
+          - string
+          - 'null'
+        due:
+          description: the time of that period's occurrence.
+          type:
+          - string
+          - 'null'
+        shifted_to:
+          description: when that occurrence is due instead, if `shift` moves it.
+          type:
+          - string
+          - 'null'
+        refusal:
+          description: the code with which the trigger would be refused for its period, if any.
+          type:
+          - string
+          - 'null'
+        problem:
+          description: the cause of that refusal, as a clause.
+          type:
+          - string
+          - 'null'
+        held_by:
+          description: the run that holds the period, if one does. It may have been pruned.
+          type:
+          - string
+          - 'null'
+        warnings:
+          type: array
+          items:
+            type: string
+      required:
+      - dry_run
+      - period
+      - due
+      - shifted_to
+      - refusal
+      - problem
+      - held_by
+      - warnings
     Triggered:
       description: A run was created. For a test notification, only `run_id` is returned.
       type: object
@@ -12424,6 +12483,9 @@ components:
             type: string
         replaces:
           description: under `once`, the time of the occurrence whose work it does; omitted if there is none.
+          type: string
+        shifted_to:
+          description: present if `shift` makes that occurrence due at this time instead.
           type: string
     TroubledForm:
       description: An unhealthy schedule (`NAMESPACE/NAME`).

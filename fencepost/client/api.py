@@ -22,8 +22,11 @@ from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
+    TRIGGER_SCHEDULE,
     BackfillBody,
     BackfillForm,
+    ManualBody,
+    TriggerPreview,
 )
 
 workers: Final = queries.LIST_WORKERS.call
@@ -100,6 +103,10 @@ def preview_apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Read
 def source_query(declared: int | None, *, has_files: bool) -> dict[str, str | int | None]:
     """Return an apply's source parameters. `declared` counts the leading schedules from code; None if it has no code."""
     return {"source": "file", "from_code": declared} if has_files else {"source": "code"}
+
+
+def preview_trigger(body: ManualBody) -> Read[TriggerPreview]:
+    return Read(TRIGGER_SCHEDULE.path, TriggerPreview, body=msgspec.json.encode(replace(body, dry_run=True)))
 
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:

@@ -250,7 +250,7 @@ class EventsQuery(Struct, kw_only=True):
 
     Attributes:
         run_id: Filter by run.
-        schedule: NAMESPACE/NAME: only changes to this schedule's definition.
+        schedule: NAMESPACE/NAME: only changes to this schedule's definition and, with `changes`, to its runs and skips.
         changes: Only user requests and ownership changes. The events of one change stay together, so a page may exceed
             `limit`.
         before: A revision number selects older events.

@@ -277,12 +277,36 @@ class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
         force: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
         period: under `once`, the period whose work the run does, such as `2027-05`. Its job receives the scheduled time
             of that period's occurrence.
+        dry_run: report what the schedule's `once` would make of the run, without starting it.
     """
 
     overlap: Literal["allow"] | None = None
     params: ParamValues = field(default_factory=dict)
     force: bool = False
     period: str | None = None
+    dry_run: bool = False
+
+
+class TriggerPreview(Struct, frozen=True, kw_only=True):
+    """The result of a trigger's dry run, which changes nothing. Without `once`, its fields are null.
+
+    Attributes:
+        period: the label of the period that the run would take.
+        due: the time of that period's occurrence.
+        shifted_to: when that occurrence is due instead, if `shift` moves it.
+        refusal: the code with which the trigger would be refused for its period, if any.
+        problem: the cause of that refusal, as a clause.
+        held_by: the run that holds the period, if one does. It may have been pruned.
+    """
+
+    dry_run: Literal[True] = True
+    period: str | None = None
+    due: str | None = None
+    shifted_to: str | None = None
+    refusal: str | None = None
+    problem: str | None = None
+    held_by: str | None = None
+    warnings: tuple[str, ...] = ()
 
 
 class Triggered(Decided):
@@ -295,6 +319,7 @@ class Triggered(Decided):
         displaced: queued runs that it replaced.
         queued_behind: present if it cannot start yet, because this run of the schedule must finish first.
         replaces: under `once`, the time of the occurrence whose work it does; omitted if there is none.
+        shifted_to: present if `shift` makes that occurrence due at this time instead.
         warnings: that the schedule has unsettled work, such as a retry that waits; omitted if there are none.
     """
 
@@ -307,6 +332,7 @@ class Triggered(Decided):
     queued_behind: str | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
     replaces: str | UnsetType = UNSET
+    shifted_to: str | UnsetType = UNSET
 
 
 class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -92,6 +92,10 @@ async def shifted_payday():
         await at.ask(200, f"GET /v1/runs/{site.record('01-25').run_id}")
         await site.edit(shift={"to": "next", "days": 1})
         await at.ask(200, "GET /v1/schedules/demo/tick")
+        await site.edit(once={"id": "payroll", "per": "month"})
+        for dry_run in (True, False):
+            early = occurrences.NAME | {"period": "2026-02", "dry_run": dry_run}
+            await at.ask(200, "POST /v1/trigger", early, key=site.key())
     return at
 
 

@@ -28,7 +28,11 @@ def _advise_trigger(commit: Commit, result: Fields) -> Fields:
     if run is None:
         return {}
     replacement = describe_replacement(commit, run)
-    fields = {"replaces": replacement.due, "warnings": [*replacement.warnings, *trigger_warnings(commit, run)]}
+    fields = {
+        "replaces": replacement.due,
+        "shifted_to": replacement.shifted_to,
+        "warnings": [*replacement.warnings, *trigger_warnings(commit, run)],
+    }
     return {name: value for name, value in fields.items() if value}
 
 

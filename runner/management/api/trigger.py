@@ -7,7 +7,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.schedules import ManualBody
+from fencepost.models.schedules import ManualBody, TriggerPreview
 from fencepost.runner.checkpoint.ops.schedule_ops import NamedOccurrence, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -21,7 +21,9 @@ from fencepost.runner.management.advice.trigger_period import (
     find_objections,
     word_refusal,
 )
+from fencepost.runner.management.advice.trigger_replacement import preview_replacement
 from fencepost.runner.management.api.named_period import check_not_too_far, read_period
+from fencepost.runner.management.api.permissions import live_schedule
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read
 from fencepost.runner.management.api.stored_results import scope_refusal
@@ -58,14 +60,37 @@ def _parse_named(op: Trigger, text: str, principal: Principal) -> DeferredChange
 
 def _with_named_period(op: Trigger, period: TriggerPeriod) -> Trigger:
     """Return the operation that runs a named period, or raise the first objection to it."""
-    check_not_too_far(period)
-    _refuse(period, check_named_occurrence(period))
-    if not op.force:
-        _refuse(period, next(find_objections(period), None))
+    _refuse(period, _first_objection(period, op))
     at_ms = period.occurrence_ms()
     assert at_ms is not None, "it was checked a moment ago"
     occurrence = NamedOccurrence(at_ms, period.offset_at_s(at_ms), period.schedule.definition_revision)
     return replace(op, occurrence=occurrence, replaces_ms=period.unrecorded_time_ms() or UNSET)
+
+
+def _first_objection(period: TriggerPeriod, op: Trigger) -> Objection | None:
+    """Return why the operation may not run the period. Raises `Problem` if a named one is too far ahead."""
+    if period.is_named:
+        check_not_too_far(period)
+        return check_named_occurrence(period) or (None if op.force else next(find_objections(period), None))
+    return None if op.force else check_params(period, op.params or {}) or next(find_objections(period), None)
+
+
+def preview(db: sqlite3.Connection, body: ManualBody, principal: Principal, commit: Commit) -> TriggerPreview:
+    """Return the period that a trigger would take, and any objection to it."""
+    schedule = live_schedule(db, principal, (body.namespace, body.name))
+    if body.period is not None:
+        period = read_period(commit, schedule, body.period)
+    elif schedule.spec.once:
+        period = TriggerPeriod(commit, schedule, schedule.spec.once, commit.now_ms)
+    else:
+        return TriggerPreview()
+    op = Trigger(
+        UNSENT, body.namespace, body.name, concurrent=False, params=body.params or UNSET, force=body.force or UNSET
+    )
+    if (objection := _first_objection(period, op)) is None:
+        return preview_replacement(period)
+    held_by = next((each.run_id for each in period.holding().holders if each.run_id), None)
+    return TriggerPreview(period=period.name, refusal=objection.code, problem=objection.problem, held_by=held_by)
 
 
 def _refuse(period: TriggerPeriod, objection: Objection | None) -> None:
@@ -95,5 +120,5 @@ def _check_period(db: sqlite3.Connection, op: Trigger, principal: Principal, com
         op = replace(op, replaces_ms=due_ms)
     if op.force:
         return _change(op)
-    _refuse(period, check_params(period, op.params or {}) or next(find_objections(period), None))
+    _refuse(period, _first_objection(period, op))
     return _change(replace(op, checked_until_ms=period.day_ends_ms))

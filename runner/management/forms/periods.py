@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
 from fencepost.models.periods import RunPeriodForm, period_label
-from fencepost.models.schedules import ExplainedForm, PlannedForm
+from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm
 from fencepost.runner.calendar import BadExpression, next_run, timing_of
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
@@ -136,9 +136,9 @@ def run_times(root: Schedule, after_ms: int) -> Iterator[int]:
 def with_held_periods(
     forms: Iterator[tuple[int, PlannedForm]], held: Mapping[int, str]
 ) -> Iterator[tuple[int, PlannedForm]]:
-    """Mark the explained occurrences that `held_ahead` has found as skipped."""
+    """Mark the explained occurrences that `held_ahead` has found as skipped, even those that wait for now."""
     for at_ms, form in forms:
-        if at_ms in held and isinstance(form, ExplainedForm) and form.skipped is None:
+        if at_ms in held and isinstance(form, ExplainedForm) and form.skipped in {None, *WAITING}:
             yield at_ms, replace(form, skipped=PERIOD_HELD, because=held[at_ms], starts=UNSET)
         else:
             yield at_ms, form

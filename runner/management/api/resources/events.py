@@ -62,7 +62,7 @@ def list_events(
 
     Args:
         changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
-        full_name: only changes to this schedule's definition.
+        full_name: only changes to this schedule's definition and, with `changes`, to its runs and skips.
 
     Raises:
         Problem: 404 if `run_id` is unknown or hidden.
@@ -77,7 +77,8 @@ def list_events(
     found = [
         event
         for event in scanned
-        if _is_visible(principal, event, schedule_by_run) and _changes_schedule(event, full_name)
+        if _is_visible(principal, event, schedule_by_run)
+        and (full_name is None or full_name == _schedule_of(event, schedule_by_run, with_work=changes))
     ]
     page = found[:limit]
     if changes and len(found) > limit:
@@ -108,12 +109,15 @@ def _visible_event(principal: Principal, event: Event, schedule: tuple[str, str]
     return replace(form, fact=replace(form.fact, changes=changes))
 
 
-def _changes_schedule(event: Event, full_name: tuple[str, str] | None) -> bool:
-    """Return whether an event changed the named schedule; True if none is named."""
-    if full_name is None:
-        return True
+def _schedule_of(
+    event: Event, schedule_by_run: Mapping[str, tuple[str, str]], *, with_work: bool
+) -> tuple[str | None, str | None] | None:
+    """Return the name of the schedule whose definition an event changed or, `with_work`, whose runs or skips."""
+    if event.run_id is not None:
+        return schedule_by_run.get(event.run_id) if with_work else None
     fact = fact_of(event)
-    return fact is not None and fact.code == "schedule" and (fact.namespace, fact.name) == full_name
+    codes = {"schedule", "resolved"} if with_work else {"schedule"}
+    return (fact.namespace, fact.name) if fact is not None and fact.code in codes else None
 
 
 def _is_visible(principal: Principal, event: Event, schedule_by_run: Mapping[str, tuple[str, str]]) -> bool:

@@ -180,7 +180,7 @@ def _upcoming_form(
     planned_ms = planned_until_ms(row, head, blocked)
     from_ms, overdue = planned_ms, list[int]()
     if blocked is not None and blocked.why == "frozen":
-        overdue = due_after_unfreeze(row, head, now_ms)
+        overdue = [at_ms for at_ms in due_after_unfreeze(row, head, now_ms) if at_ms not in held]
         from_ms = overdue[-1] - 1 if overdue else past_until_ms(row, now_ms)
     forms = occurrence_forms(
         row, from_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served

@@ -27,6 +27,7 @@ from fencepost.models.schedules import (
     TRIGGER_SCHEDULE,
     DisableBody,
     ManualBody,
+    TriggerPreview,
 )
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
@@ -118,9 +119,11 @@ def post_apply(request: Request) -> ParsedRequest:
     return Read(query) if options.dry_run else change
 
 
-@router.post(TRIGGER_SCHEDULE)
+@router.post(TRIGGER_SCHEDULE, preview=TriggerPreview)
 def post_trigger(request: Request) -> ParsedRequest:
     body = namespaced_body(request, ManualBody)
+    if body.dry_run:
+        return Read(partial(trigger.preview, body=body, principal=request.principal), needs_commit=True)
     if body.force and parameters.BECAUSE not in request.query:
         raise bad_request("because is missing; a forced run records why, so give the reason as ?because=TEXT.")
     return trigger.parse(body, request.principal)
