@@ -71,6 +71,7 @@ class Account:
     wall_ms: Callable[[], int]
     _cache: dict[tuple[str, bytes], _CacheEntry] = field(default_factory=dict, repr=False)
     _is_late: bool = False
+    _rejection: str | None = None
 
     async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Return a cached response, refreshing it if it is older than `fresh_s` or `version` has changed.
@@ -91,6 +92,8 @@ class Account:
         done, _ = await asyncio.wait({task}, timeout=DEGRADED_WAIT_S if self._is_late else PAGE_WAIT_S)
         if done:
             return task.result()
+        if self._rejection is not None:  # it arrived after its reader had stopped waiting
+            raise Unauthenticated(self._rejection)
         self._is_late = True
         return replace(entry.fetched, error=entry.fetched.error or "The voters have not responded yet.")
 
@@ -103,11 +106,12 @@ class Account:
         try:
             result = await self.client.read(call, self.token, timeout_s)
             value = result.value
-        except Unauthenticated:
+        except Unauthenticated as error:
+            self._rejection = str(error)
             raise
         except Failure as error:
             return Fetched(error=error.summary, forbidden=isinstance(error, Forbidden), code=error.code)
-        self._is_late = False
+        self._is_late, self._rejection = False, None
         return Fetched(value, requested_ms, next_page=result.next_page, stale=result.stale_index is not None)
 
     async def fetch_once(self, call: Read[T], key: FormKey) -> Fetched[T]:

@@ -10,14 +10,12 @@ from msgspec import UNSET, UnsetType
 from fencepost.client import api, review
 from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
-from fencepost.console import attestation, bulk_preview, resolving
+from fencepost.console import attestation, backfilling, bulk_preview, manual_run, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.cautions import cited_parameters, load_second_run
 from fencepost.console.chains import Fetch, check_backfill, check_rerun, recheck_rerun
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
-from fencepost.console.param_form import param_input, submitted_values
-from fencepost.console.unsettled_runs import unsettled_runs
 from fencepost.models.bulk import BulkAction
 from fencepost.models.calls import Mutation
 from fencepost.models.cluster import (
@@ -57,7 +55,6 @@ T = TypeVar("T")
 Form: TypeAlias = Mapping[str, str]
 DialogData: TypeAlias = Mapping[str, object]
 
-MAX_UNSETTLED: Final = 2
 MAX_BULK: Final = 400
 """Schedules per bulk action; a credential's rate limit allows a burst of 500."""
 _NO_OTHER_RUNS: Final[DialogData] = {"parameters": (), "awaited": None, "doubted": ()}
@@ -184,14 +181,15 @@ def _bulk_dialog_data(field: str, values: Sequence[str], *, more: bool, error: s
 
 async def _load_backfill(ctx: PageContext) -> DialogData:
     """Fetch the backfill dialog's preview, unless the range is missing or the cluster is frozen."""
-    if not (ctx.param("from") and ctx.param("to")):
+    if ctx.param("edit") or not (ctx.param("from") and ctx.param("to")):
         return {"needs_range": True}
-    if (since := await _frozen_since(ctx)) is not None:
+    if (since := await ctx.frozen_since()) is not None:
         error = f"the cluster is frozen since {since}"
         return {"needs_range": False, "preview": None, "count": 0, "error": error, **_NO_OTHER_RUNS}
-    preview = await ctx.fetch(api.preview_backfill(_backfill_body(ctx.params)))
+    form = await backfilling.with_scheduled_range(ctx.params, ctx.fetch)
+    preview = await ctx.fetch(api.preview_backfill(backfilling.request_body(form)))
     count = len(preview.value.creates) if preview.value else 0
-    fields = _with_mark(ctx.params, preview.value.mark if preview.value else UNSET)
+    fields = _with_mark(form, preview.value.mark if preview.value else UNSET)
     data = {"needs_range": False, "fields": fields, "preview": preview.value, "count": count, "error": preview.error}
     return {**data, **(await _load_other_runs(ctx, preview.value) if preview.value else _NO_OTHER_RUNS)}
 
@@ -203,43 +201,6 @@ async def _load_redelivery(ctx: PageContext) -> DialogData:
     preview = await ctx.fetch(api.preview_redelivery(_redeliver_all_body(fields)))
     count, more_from = (preview.value.count, preview.value.more_from) if preview.value else (0, None)
     return {"fields": fields, "presets": presets, "count": count, "more_from": more_from, "error": preview.error}
-
-
-async def _frozen_since(ctx: PageContext) -> str | None:
-    """Fetch the time at which the cluster was frozen; None if it is not frozen or the status is unavailable."""
-    status = (await ctx.fetch(api.status())).value
-    return status.frozen.since if status and status.frozen else None
-
-
-async def _load_trigger(ctx: PageContext) -> DialogData:
-    """Fetch the schedule's parameters and unsettled work. Without the former, or in a freeze, no run is offered."""
-    name = ctx.params["schedule"]
-    unsettled = api.runs(schedule=name, limit=MAX_UNSETTLED).with_query(outstanding=True)
-    since, found, listed, runs = await asyncio.gather(
-        _frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)), ctx.fetch(unsettled), unsettled_runs(ctx, name)
-    )
-    params = (found.rows[0].params or {}) if found.rows and not since else {}
-    dialog = {
-        "fields": {"schedule": name},  # a link cannot add hidden parameter values
-        "inputs": [param_input(*each) for each in params.items()],
-        "frozen": since,
-        "error": found.error,
-        "count": 0 if since or found.error else 1,
-        "has_once": bool(found.rows and found.rows[0].once),
-        "outstanding": [row.outstanding for row in listed.rows if row.outstanding],
-    }
-    # These cautions are about an extra run. Under `once`, a run replaces its occurrence or is refused.
-    no_cautions = {"unsettled_runs": (), "waiting": None, "neighbors": None}
-    if period := ctx.param("period"):
-        return {**dialog, **no_cautions, "outstanding": (), "fields": {"schedule": name, "period": period}}
-    if dialog["has_once"]:
-        return {**dialog, **no_cautions}
-    return {
-        **dialog,
-        "unsettled_runs": runs,
-        "waiting": found.rows[0].awaiting_upstream if found.rows else None,
-        **await load_second_run(ctx, next(iter(found.rows), None)),
-    }
 
 
 async def _load_enable(ctx: PageContext) -> DialogData:
@@ -268,23 +229,6 @@ def _split_name(full_name: str) -> tuple[str, str]:
     """Split `NAMESPACE/NAME` at the first slash, without validation."""
     namespace, _, name = full_name.partition("/")
     return namespace, name
-
-
-def _backfill_body(form: Form) -> BackfillBody:
-    """Build a backfill request from the form, converting its range from the zone `in` to UTC."""
-    return BackfillBody(
-        *_split_name(form["schedule"]),
-        first=to_utc(form["from"], form.get("in")),
-        last=to_utc(form["to"], form.get("in")),
-        include_skipped=form.get("include_skipped") == "true",
-        force=form.get("force") == "true",
-        mark=form.get("mark"),
-    )
-
-
-def _trigger_body(form: Form) -> ManualBody:
-    """Build a manual run request from the form's schedule and parameter values."""
-    return ManualBody(*_split_name(form["schedule"]), params=submitted_values(form), period=form.get("period"))
 
 
 def _enable_body(form: Form) -> EnableBody:
@@ -332,15 +276,6 @@ def _redeliver_all_body(form: Form) -> RedeliverBody:
 def _describe_cancel(result: RunMoved | JobChanged) -> str:
     has_run = result.state == "Cancelled" and result.run_id
     return describe_cancel_reply(result.state) + (" Its page shows whether it had started." if has_run else "")
-
-
-def _describe_trigger(result: Triggered) -> str:
-    queued = "The run is queued and starts when a worker has a free slot."
-    if result.queued_behind:
-        queued = "The run is queued behind an earlier run of this schedule, and starts after that has finished."
-    if result.replaces:
-        queued += f" It replaces the occurrence due {result.replaces}."
-    return " ".join([queued, *(f"Warning: {each}." for each in result.warnings or ())])
 
 
 def _describe_warnings(result: RunMoved | Backfilled | ScheduleSwitched) -> str:
@@ -461,15 +396,16 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     Action[ManualBody, Triggered](
         "trigger",
         TRIGGER_SCHEDULE,
-        _trigger_body,
-        _load_trigger,
-        describe=_describe_trigger,
+        manual_run.request_body,
+        manual_run.load_dialog,
+        describe=manual_run.describe_result,
+        recheck=manual_run.recheck_period,
         not_run=lambda run: "Skipped, because an earlier run has not finished." if run.state == "Skipped" else "",
     ),
     Action[BackfillBody, Backfilled](
         "backfill",
         BACKFILL_SCHEDULE,
-        _backfill_body,
+        backfilling.request_body,
         _load_backfill,
         describe=_describe_backfill,
         not_run=_describe_empty_backfill,

@@ -13,7 +13,7 @@ from fencepost.console.filters import selection_filter
 from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import decision, offer_backfills
 from fencepost.duration import parse_duration_ms
-from fencepost.errors import Failure
+from fencepost.errors import Failure, InputError
 from fencepost.models.bulk import (
     CANCEL_BATCH,
     NOT_SELECTED,
@@ -49,9 +49,12 @@ def selection_of(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesFor
 
 
 def run_timeout_ms(form: Mapping[str, str]) -> int | None:
-    """Return the timeout in a rerun's form, or None. Raises ValueError."""
+    """Return the timeout in a rerun's form, or None. Raises InputError."""
     text = form.get("run_timeout", "").strip()
-    return parse_duration_ms(text) if text else None
+    try:
+        return parse_duration_ms(text) if text else None
+    except ValueError as error:
+        raise InputError(f"The timeout “{text}” is invalid: {error}.") from None
 
 
 def dependants_data(dependants: Sequence[DependantForm]) -> dict[str, list[str]]:

@@ -60,6 +60,7 @@ class Change:
         names: the affected objects, if there are several.
         because: the user's stated reason.
         by_voter: it is a takeover, not a user's request.
+        is_refused: the request changed nothing, but is recorded because it may be an abuse.
         values: the old and new values of each edited object; its name is empty if it is the only one.
     """
 
@@ -72,17 +73,20 @@ class Change:
     run_id: str | None
     because: str | None
     by_voter: bool
+    is_refused: bool
     values: Sequence[tuple[str, Sequence[ValueChange]]]
 
 
 def group_changes(rows: Iterable[EventForm]) -> list[Change]:
     """Return one display row per series of consecutive audit events with the same revision, actor and operation."""
     groups = groupby(rows, key=lambda row: (row.revision, actor_name(row), row.op))
-    return [_summarize_change(part) for _, group in groups for part in group_by(group, _resolution_key)]
+    return [_summarize_change(part) for _, group in groups for part in group_by(group, _row_key)]
 
 
-def _resolution_key(event: EventForm) -> Hashable:
-    """Separate the resolutions that one row cannot describe. Concurrent requests can share a revision."""
+def _row_key(event: EventForm) -> Hashable:
+    """Separate the refusals and resolutions that one row cannot describe. Concurrent requests can share a revision."""
+    if _is_refused(event):
+        return id(event)
     if event.op != "resolve" or event.fact is None:
         return None
     is_range = bool(event.fact.name)
@@ -98,36 +102,48 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
     """Summarize a group of related audit events as one row."""
     first, count = group[0], len(group)
     op, is_about_runs = first.op, first.op in _RUN_OPERATIONS
+    named = (_work_of(row) if is_about_runs else _object_of(row) for row in reversed(group))
+    names = tuple(dict.fromkeys(filter(None, named))) if count > 1 else ()
     what = (_work_of(first) or "a run") if is_about_runs else (_object_of(first) or "")
     if op == "acquire":
         what = f"from {first.from_state}" if first.from_state and first.from_state != first.to_state else ""
     elif op in _JOB_OPERATIONS and count > 1:
         what = plural(count, "job")
+    elif is_about_runs and len(names) == 1:
+        what, names = f"{count} runs of {names[0]}", ()
     elif count > 1:
         what = _count_applied(group) if op == "apply" else f"{count} {'runs' if is_about_runs else 'objects'}"
-    verb = (
-        "rewound the clock"
-        if first.fact and first.fact.code == "clock_rewound"
-        else _VERBS.get(op, op.replace("_", " "))
-    )
+    verb = _verb_of(first)
     if op == "resolve" and first.fact:
         verb, what = _describe_resolution(first.fact, what)
     reasons = (row.evidence for row in reversed(group) if count == 1 or _object_kind(row) != "pools")
-    named = (_work_of(row) if is_about_runs else _object_of(row) for row in reversed(group))
     return Change(
         revision=first.revision,
         at=first.at,
         who=actor_name(first),
         verb=verb,
         what=what,
-        names=tuple(dict.fromkeys(name for name in named if name)) if count > 1 else (),
+        names=names,
         run_id=first.run_id if is_about_runs and count == 1 else None,
         because="; ".join(dict.fromkeys(filter(None, reasons))) or None,
         by_voter=op == "acquire",
+        is_refused=_is_refused(first),
         values=[
             ((row.why or "") if count > 1 else "", value_changes(row)) for row in reversed(group) if value_changes(row)
         ],
     )
+
+
+def _is_refused(event: EventForm) -> bool:
+    return event.op == "join" and event.to_state == "contested"
+
+
+def _verb_of(event: EventForm) -> str:
+    if _is_refused(event):
+        return "was refused for reusing the invitation of"
+    if event.fact and event.fact.code == "clock_rewound":
+        return "rewound the clock"
+    return _VERBS.get(event.op, event.op.replace("_", " "))
 
 
 def _work_of(event: EventForm) -> str | None:

@@ -99,6 +99,11 @@ class PageContext:
         )
         return status.value and health.with_workers(status.value, workers.value)
 
+    async def frozen_since(self) -> str | None:
+        """Fetch the time at which the cluster was frozen; None if it is not frozen or the status is unavailable."""
+        status = (await self.fetch(api.status())).value
+        return status.frozen.since if status and status.frozen else None
+
     def param(self, name: str) -> str | None:
         """Return a parameter without surrounding whitespace; None if it is missing or blank."""
         return self.params.get(name, "").strip() or None

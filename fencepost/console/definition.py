@@ -9,9 +9,8 @@ from typing import Final
 from msgspec import UNSET
 
 from fencepost.client.records import describe_idempotent, value_changes
-from fencepost.console.causes import run_time
 from fencepost.console.changes import group_changes
-from fencepost.console.times import duration
+from fencepost.console.times import duration, parse_time
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.facts import ValueChange
 from fencepost.models.runs import EventForm
@@ -38,19 +37,25 @@ class Edit:
     what: str
     because: str | None
     values: Sequence[ValueChange] = ()
+    run_id: str | None = None
 
 
-def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> list[Edit]:
-    """Return a schedule's history rows, newest first, from the audit events of its definition and of its runs."""
-    found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence, value_changes(each)) for each in events]
-    for each in group_changes(run_events):
-        what = (
-            each.what.replace(str(run_events[0].schedule), f"its run of {run_time(each.run_id)}", 1)
-            if each.run_id
-            else each.what
-        )
-        found.append(Edit(each.at, each.who, f"{each.verb} {what}", each.because))
-    return sorted(found, key=lambda edit: edit.at, reverse=True)
+def edits(events: Sequence[EventForm]) -> list[Edit]:
+    """Return a schedule's history rows, newest first, from the audit events of its definition and of its work."""
+    found = [
+        Edit(each.at, each.actor, _describe_edit(each), each.evidence, value_changes(each))
+        for each in events
+        if not _is_of_work(each)
+    ]
+    found += [
+        Edit(each.at, each.who, f"{each.verb} {each.what}", each.because, run_id=each.run_id)
+        for each in group_changes(filter(_is_of_work, events))
+    ]
+    return sorted(found, key=lambda edit: parse_time(edit.at), reverse=True)
+
+
+def _is_of_work(event: EventForm) -> bool:
+    return event.run_id is not None or event.op == "resolve"
 
 
 def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterator[tuple[str, str, bool]]:
@@ -108,9 +113,6 @@ def timeout_s(definition: ScheduleBody | None) -> float | None:
 
 def _describe_edit(event: EventForm) -> str:
     """Return "changed KEYS", or the action (such as "restored it") if the event lists no keys."""
-    if event.op == "resolve":
-        (change,) = group_changes([event])
-        return f"{change.verb} {change.what}"
     if event.fact and event.fact.keys:
         return f"changed {', '.join(event.fact.keys)}"
     return "restored it" if event.to_state == "revived" else f"{event.to_state} it"

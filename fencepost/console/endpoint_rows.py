@@ -41,7 +41,7 @@ class EndpointRow:
     @property
     def is_accepting(self) -> bool:
         """Whether it is neither failing nor disabled."""
-        return self.mark in {"succeeded", "pending"}
+        return self.mark in {"succeeded", "pending", "unknown"}
 
 
 def endpoint_rows(rows: Iterable[EndpointForm], now: datetime) -> list[EndpointRow]:
@@ -74,6 +74,7 @@ def _endpoint_row(row: EndpointForm, now: datetime) -> EndpointRow:
         )
     elif detail is None and row.failures:
         detail = f"the last try failed {failure}"
+        label, mark = ("Unsteady", "unknown") if row.state == "well" else (label, mark)
     elif row.state == "well" and not row.used:
         label, mark, detail = "Unused", "pending", UNUSED
     return EndpointRow(name, url, label, mark, detail, row.under_way, row.waiting, future_retry(row, now))

@@ -17,6 +17,13 @@ TOKEN_BYTES: Final = 32
 AUDITED_HOST: Final = "console"
 _TOKEN: Final = re.compile(f"[0-9a-f]{{{2 * TOKEN_BYTES}}}")
 _HEADER_VALUE: Final = re.compile("[!-~]{1,256}")
+_SPENT: Final = {
+    "invitation_ended": "the invitation has expired, so the token that was just shown is invalid",
+    "invitation_used": (
+        "the invitation was already used, so the token that was just shown is invalid."
+        " Sign in with the token that you saved the first time. If you have none, someone else may have used it"
+    ),
+}
 
 
 def decode_invitation(text: str) -> Invitation:
@@ -33,17 +40,19 @@ async def activate_token(voters: AsyncClient, invitation: Invitation, token: str
     """Register a token with the console's own voters, whatever addresses the invitation lists. Idempotent.
 
     Raises:
-        InputError: the console did not generate the token.
-        Failure: this request did not activate it.
+        InputError: the token can never be activated: the invitation is spent, or the console did not generate it.
+        Failure: this request did not activate it, but another may.
         Uncertain: it may be active.
     """
     if not _TOKEN.fullmatch(token):
         raise InputError("the token was altered; paste the invitation again")
     call = JOIN_CLUSTER.call(JoinBody(hashlib.sha256(token.encode()).hexdigest(), AUDITED_HOST))
+    renewal = f"ask an operator to run `fencepost credential rotate {invitation.name}`"
     try:
         await voters.change(call, invitation.secret.encode(), key, sent_before=False)
     except Unauthenticated:
-        raise Failure(
-            "the invitation was replaced or revoked, or is for another cluster; ask an operator to run"
-            f" `fencepost credential rotate {invitation.name}`"
-        ) from None
+        raise InputError(f"the invitation was replaced or revoked, or is for another cluster; {renewal}") from None
+    except Failure as error:
+        if error.code not in _SPENT:
+            raise
+        raise InputError(f"{_SPENT[error.code]}; {renewal}") from None

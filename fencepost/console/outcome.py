@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
 from fencepost.client.bulk import describe_doubt, describe_not_cancelled
+from fencepost.console import manual_run, pauses
 from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.attestation import review_query
@@ -14,11 +15,13 @@ from fencepost.console.bulk import CHANGED_SINCE_PREVIEW, NOT_PREVIEWED, BulkRun
 from fencepost.console.bulk_choices import check_confirmation
 from fencepost.console.form_keys import FormKey
 from fencepost.console.resolving import backfills_of, describe_dependants
-from fencepost.errors import Failure, Unauthenticated, Uncertain
+from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.common import ActionForm
 from fencepost.models.marks import OUTDATED
+from fencepost.models.once import PERIOD_NEEDED, TRIGGER_REFUSALS
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
 from fencepost.models.resolutions import RESOLVE_RANGE
+from fencepost.models.schedules import ScheduleSwitched
 from fencepost.models.uuid7 import derive_key
 from fencepost.models.wording import plural
 
@@ -26,6 +29,29 @@ CONCURRENCY: Final = 20
 MAX_NOTES: Final = 20
 MAX_REASONS: Final = 3
 _AUDITED_FIELDS: Final = {"because": "reason", "evidence": "evidence", "attester": "name"}
+_FINAL_REFUSALS: Final = frozenset(
+    {
+        OUTDATED,
+        "already_succeeded",
+        "job_already_due",
+        "list_changed",
+        "not_pending",
+        "not_resolved",
+        "not_retrying",
+        "nothing_to_attest",
+        "retry_already_due",
+        "row_changed",
+        "schedule_deleted",
+        "terminal",
+    }
+)
+"""The page was out of date, so no correction of the form can help."""
+_IN_TERMS_OF_THE_FORM: Final = {
+    "until_has_passed": "The time in Until is in the past. Choose a later one, or leave it empty.",
+    "has_succeeded": "The work is or may be complete by now. To repeat it, open this dialog again and confirm that.",
+    "resolved_done": "The work is now resolved as done. To repeat it, open this dialog again and confirm that.",
+}
+"""For the refusals whose messages name options of the CLI."""
 _PROGRESS: Final = {"rerun": "Queued {} for rerun", "resolve": "Resolved {}", "retry_now": "Ended the wait of {}"}
 _PARTICIPLES: Final = {"rerun": "rerun", "cancel": "cancelled", "resolve": "resolved", "retry_now": "retried"}
 
@@ -41,6 +67,8 @@ class Outcome:
         awaits_stop: the change is done, but the work that it asked to stop may still be running.
         review: after an attestation, the query of the page that asks whether its work was done.
         backfills: after a resolution, those that run the dependants of the work.
+        held_by: after a refused trigger, the run that holds its period.
+        missed: after an enable, what the pause has missed.
     """
 
     kind: Literal["done", "not_done", "unknown", "running"]
@@ -52,6 +80,8 @@ class Outcome:
     awaits_stop: bool = False
     review: Mapping[str, str] | None = None
     backfills: Sequence[ActionForm] = ()
+    held_by: str | None = None
+    missed: pauses.Missed | None = None
 
 
 def not_sent(key: FormKey, reason: str) -> Outcome:
@@ -59,6 +89,10 @@ def not_sent(key: FormKey, reason: str) -> Outcome:
     if key.sent_before:
         return Outcome("unknown", "Outcome unknown.", reason)
     return Outcome("not_done", "Not done.", reason)
+
+
+def _invalid_form(key: FormKey, error: Exception) -> Outcome:
+    return not_sent(key, str(error) if isinstance(error, InputError) else f"Missing or invalid form field: {error}.")
 
 
 async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, account: Account) -> Outcome:
@@ -93,8 +127,8 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
     """Take one step of a bulk action, and report the totals so far."""
     try:
         run = BulkRun(action.verb, fields)
-    except (TypeError, ValueError) as error:
-        return not_sent(key, f"Missing or invalid form field: {error}.")
+    except (InputError, TypeError, ValueError) as error:
+        return _invalid_form(key, error)
     of_total = f" of {total}" if (total := fields.get("total")) else ""
 
     def progress() -> str:
@@ -133,7 +167,7 @@ def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key:
         title = f"These runs may already have been {_PARTICIPLES[action.verb]}."
         return Outcome("unknown", title, detail, is_final=True)
     if run.left and not run.states:
-        return Outcome("not_done", f"Nothing was {_PARTICIPLES[action.verb]}.", detail)
+        return Outcome("not_done", f"Nothing was {_PARTICIPLES[action.verb]}.", detail, is_final=True)
     return Outcome("done", f"{progress}.", detail, awaits_stop="Cancelling" in run.states)
 
 
@@ -168,29 +202,42 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
     """Submit one change built from the form; return done, not done or unknown. `Unauthenticated` propagates."""
     try:
         call = action.mutation.call(action.body(fields))
-    except (KeyError, ValueError) as error:
-        return not_sent(key, f"Missing or invalid form field: {error}.")
+    except (InputError, KeyError, ValueError) as error:
+        return _invalid_form(key, error)
     try:
         result = (await account.change(call, key, fields.get("because", "").strip())).value_or_none
     except Unauthenticated:
         raise
     except Failure as error:
-        return _refused(error)
+        return await _refused_period(error, fields, account) if error.code in TRIGGER_REFUSALS else _refused(error)
     except Uncertain as error:
         return Outcome("unknown", "Outcome unknown.", str(error), is_final=error.is_final)
     if result and (reason := action.not_run(result)):
-        return Outcome("not_done", "Not done." if action.mutation is RESOLVE_RANGE else "Not run.", reason)
+        return Outcome(
+            "not_done", "Not done." if action.mutation is RESOLVE_RANGE else "Not run.", reason, is_final=True
+        )
     if result and action.awaits_stop(result):
         return Outcome("done", "Stop requested.", action.describe(result), awaits_stop=True)
     outcome = Outcome("done", "Done.", action.describe(result) if result else "", backfills=backfills_of(result))
     if isinstance(result, Attested | HostAttested):
         outcome = replace(outcome, skipped=result.skipped or (), review=review_query(result))
+    if action.name == "enable" and isinstance(result, ScheduleSwitched) and not (result.unchanged or result.skipped):
+        outcome = replace(outcome, missed=await pauses.fetch_missed(fields["schedule"], account.fetch))
     return outcome
 
 
 def _refused(error: Failure) -> Outcome:
     if error.code == "key_reused":  # the browser missed the first outcome, and the user then edited the form
         return Outcome("unknown", "Outcome unknown.", "This form was already sent with other values.", is_final=True)
-    if error.code == OUTDATED:
-        return Outcome("not_done", "Not done.", error.summary, is_final=True)
-    return Outcome("not_done", "Not done.", error.summary)
+    code = error.code or ""
+    is_final = code in _FINAL_REFUSALS or code.startswith("no_such_")
+    return Outcome("not_done", "Not done.", _IN_TERMS_OF_THE_FORM.get(code, error.summary), is_final=is_final)
+
+
+async def _refused_period(error: Failure, fields: Mapping[str, str], account: Account) -> Outcome:
+    """Describe a trigger's refusal by its dry run, which names the holder and leaves out the CLI's advice."""
+    preview = await manual_run.fetch_preview(fields, account.fetch)
+    detail = f"Refused: {preview.problem}." if preview.refusal == error.code else error.summary
+    if error.code == PERIOD_NEEDED:
+        return Outcome("not_done", "Not done.", f"{detail} If you mean it, trigger that period in the list of periods.")
+    return Outcome("not_done", "Not done.", detail, is_final=True, held_by=preview.held_by)

@@ -47,7 +47,8 @@ def period_body(form: Mapping[str, str]) -> ResolvePeriodBody:
 
 async def load_range(ctx: PageContext) -> Mapping[str, object]:
     """Fetch the preview, once the range and the outcome are chosen."""
-    if not (ctx.param("from") and ctx.param("to") and ctx.param("outcome") in get_args(Decision)):
+    is_chosen = ctx.param("from") and ctx.param("to") and ctx.param("outcome") in get_args(Decision)
+    if ctx.param("edit") or not is_chosen:
         return {"needs_range": True}
     preview = await ctx.fetch(api.preview_resolution(range_body(ctx.params)))
     count = _count(preview.value.changed) if preview.value else 0

@@ -54,6 +54,8 @@ HEADERS: Final = {
     "Console-Reply": "true",  # by which the script tells a reply from a proxy's error page
 }
 _CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # static URLs contain a content hash
+_DIALOG_FORM: Final = "form#confirmation"
+"""How htmx names the form of `action.html`, which has the user's input."""
 _URL_SAFE: Final = "/?&=%:+,~"
 _ROOT: Final = re.compile(r"\./|(?:\.\./)+")
 _NOT_IN_NAMES: Final = re.compile(r"[^A-Za-z0-9-]")
@@ -256,6 +258,10 @@ class Site:
             "with_credential": credential is not None,
         }
         data["ctx"] = self._context(request, session)
+        if needs_new_key and not outcome.is_final and request.headers.get("HX-Source") == _DIALOG_FORM:
+            refusal = _html_response(self.renderer.render("refusal.html", {**self._common_data(request), **data}))
+            refusal.headers["HX-Retarget"] = "#refusal"
+            return refusal
         return _html_response(self.renderer.render("outcome.html", {**self._common_data(request), **data}))
 
     async def _submit_answers(self, request: web.Request, session: Session) -> web.StreamResponse:

@@ -15,6 +15,7 @@ Age = Literal["for", "ago", "in", "old"]
 _UNITS: Final = ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "min"), (60, "min", 1, "s"))
 _TENTHS_BELOW_S: Final = 10
 _MINUTE_S: Final = 60
+_WEEK_DAYS: Final = 7
 _TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 _TOKENS: Final = re.compile(rf"(`[^`]*`|{_TIMESTAMP.pattern})")
 
@@ -57,17 +58,17 @@ class Times:
         """The IANA zone of time inputs; UTC if each schedule uses its own."""
         return self.browser_zone if self.zone == "mine" else "UTC"
 
-    def input_value(self, text: str | None, zone_name: str | None) -> str:
+    def input_value(self, text: str | None, zone_name: str | None, *, with_seconds: bool = False) -> str:
         """Convert a time entered in `zone_name` to this page's zone, for an input field; empty if it is invalid."""
         try:
             at_ms = parse_timestamp_ms(text or "", zone_name or "UTC")
         except BadExpression:
             return ""
         at = datetime.fromtimestamp(at_ms / 1_000, UTC).astimezone(zone(self.zone_name))
-        return f"{at:%Y-%m-%dT%H:%M}"
+        return f"{at:%Y-%m-%dT%H:%M:%S}" if with_seconds else f"{at:%Y-%m-%dT%H:%M}"
 
     def at(self, timestamp: str | None, schedule_zone: str | None = None, reference: str | None = None) -> Markup | str:
-        """Return a `<time>` element in the display zone, with the weekday or date unless it is today; a dash for None.
+        """Return a `<time>` element in the display zone, with the date unless it is today; a dash for None.
 
         With a `reference` timestamp, omit that date instead and always show seconds.
         """
@@ -79,13 +80,25 @@ class Times:
         )
         clock = f"{at:%H:%M:%S}" if at.second or reference else f"{at:%H:%M}"
         days = abs((at.date() - now.date()).days)
-        text = clock if days == 0 else f"{at:%a} {clock}" if days < 7 else f"{at.day} {at:%b} {clock}"  # noqa: PLR2004 -- a week
-        if at.year != now.year and days >= 7:  # noqa: PLR2004 -- a week
-            text = f"{at.day} {at:%b} {at.year}"
+        date = f"{at.day} {at:%b}"
+        if days == 0:
+            text = clock
+        elif days < _WEEK_DAYS:
+            text = f"{at:%a} {date} {clock}"
+        else:
+            text = f"{date} {clock if at.year == now.year else at.year}"
         if self.zone == "own" and reference is None:
             text += f" {at.tzname()}"
         tooltip = f"{at:%Y-%m-%d %H:%M:%S} {at.tzname()}"
         return Markup('<time datetime="{}" title="{}">{}</time>').format(timestamp, tooltip, text)
+
+    def then(self, first: str, second: str, schedule_zone: str | None = None) -> Markup | str:
+        """Format the second of two times. Without a word, one of today would seem to have the date of the first."""
+        display_zone = self._display_zone(schedule_zone)
+        first_day, second_day = (parse_time(each).astimezone(display_zone).date() for each in (first, second))
+        text = self.at(second, schedule_zone)
+        is_ambiguous = first_day != second_day == self.now.astimezone(display_zone).date()
+        return Markup("today {}").format(text) if is_ambiguous else text
 
     def clock(self, timestamp: str) -> str:
         """Format a chart's label as `HH:MM` in the display zone."""
@@ -103,7 +116,8 @@ class Times:
 
     def message_html(self, text: str) -> Markup:
         """Escape a message, localizing its timestamps and rendering backticks as code."""
-        return Markup("").join(map(self._format_token, _TOKENS.split(text)))
+        first = _TIMESTAMP.search(text)
+        return Markup("").join(self._format_token(each, first[0] if first else "") for each in _TOKENS.split(text))
 
     def elapsed(self, started_at: str | None, ended_at: str | None) -> str | None:
         """Format the duration between two timestamps; None if either is missing."""
@@ -113,11 +127,11 @@ class Times:
             else None
         )
 
-    def _format_token(self, token: str) -> Markup | str:
+    def _format_token(self, token: str, first_time: str) -> Markup | str:
         """Mark up a backquoted span as code and a timestamp as a time; return other text unchanged."""
         if token.startswith("`") and token.endswith("`"):
             return Markup("<code>{}</code>").format(token[1:-1])
-        return self.at(token) if _TIMESTAMP.fullmatch(token) else token
+        return self.then(first_time, token) if _TIMESTAMP.fullmatch(token) else token
 
     def _display_zone(self, schedule_zone: str | None) -> tzinfo:
         """Return the display zone that the user chose (their own, the schedule's or UTC); UTC if it is invalid."""

@@ -24,6 +24,7 @@ WATCH = """() => {
   look();
   new MutationObserver(look).observe(part, {subtree: true, childList: true, attributes: true});
 }"""
+RESULT = "#question .outcome, #refusal p"
 COUNTS = "i=0; while test $i -lt 600; do i=$((i+1)); echo line $i; sleep 0.2; done"
 """Longer than the test looks at it; one that fails leaves it behind for two minutes at most."""
 
@@ -47,12 +48,12 @@ async def answer_to_cancel(window: Any) -> str:
     await window.click("#verdict >> text=Cancel run")
     await window.fill("input[name=because]", "wrong rates file")
     await window.click("#question button:has-text('Cancel run')")
-    await window.wait_for_selector("#question .outcome")
+    await window.wait_for_selector(RESULT)
     if "Outcome unknown." in await window.inner_text("#question"):
         await window.click("text=Retry safely")
-        await window.wait_for_selector("#question .outcome")
-    says = await window.inner_text("#question")
-    await window.click("#question button:has-text('Close')")
+        await window.wait_for_selector(RESULT)
+    says = await window.inner_text(RESULT)
+    await window.click("#question [command=close]")
     return str(says)
 
 

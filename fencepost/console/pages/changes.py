@@ -37,7 +37,7 @@ async def changes(ctx: PageContext) -> Mapping[str, object]:
         "candidates": candidates,
         "changes": found,
         "max_edits": MAX_EDITS,
-        "latest": next((each for each in first if not each.by_voter), None),
+        "latest": next((each for each in first if not (each.by_voter or each.is_refused)), None),
         "newer": 0
         if pinned_revision is None or params.get("before")
         else sum(each.revision > pinned_revision for each in first),

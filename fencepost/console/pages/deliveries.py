@@ -33,6 +33,7 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
         "lines": lines[:MAX_ENDPOINTS],
         "more": len(lines) - MAX_ENDPOINTS,
         "unhealthy": sum(not each.is_accepting for each in lines),
+        "unsteady": sum(each.mark == "unknown" for each in lines),
         "untried": all(each.detail == UNUSED for each in lines if each.name == filters.get("endpoint", each.name)),
         "waiting": sum(each.waiting for each in lines),
         "fetched": fetched,

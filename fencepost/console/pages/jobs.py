@@ -9,8 +9,9 @@ from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.conditions import find_conditions
-from fencepost.console.context import PageContext
+from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, TIME_FILTERS, selection_filter
+from fencepost.console.jobs import search_terms
 from fencepost.console.run_chart import Chart, load_chart, problem_times
 from fencepost.console.tasks import load_tasks
 from fencepost.models.common import RUN_STATES
@@ -24,7 +25,7 @@ FILTERS: Final = ("prefix", "namespace", "task", "host", *TIME_FILTERS, "in", "s
 
 async def jobs(ctx: PageContext) -> Mapping[str, object]:
     """Load the table of tasks and one page of jobs, newest first."""
-    filters = {name: value for name in FILTERS if (value := ctx.param(name))}
+    filters = await _with_namespace(ctx, {name: value for name in FILTERS if (value := ctx.param(name))})
     call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**selection_filter(filters))
     # Jobs that are due next week would otherwise fill the first page. A search, and the tab Scheduled, include them.
     is_search = bool(filters.keys() - {"namespace", "task", "in", "state"})
@@ -56,6 +57,21 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
         "states": [SCHEDULED, *RUN_STATES],
         "address": lambda **more: urlencode({name: value for name, value in (kept | more).items() if value}),
     }
+
+
+async def _with_namespace(ctx: PageContext, filters: dict[str, str]) -> dict[str, str]:
+    """Split a `prefix` that is written as the lists print a job, NAMESPACE/ID, unless some job's ID begins with it."""
+    terms = search_terms(filters.get("prefix", ""))
+    if len(terms) == 1:
+        return filters
+    chosen = filters.get("namespace")
+    for namespace, prefix in terms:
+        if chosen and namespace not in {None, chosen}:
+            continue
+        term = {"namespace": namespace or chosen, "prefix": prefix or None}
+        if (await ctx.search(api.jobs(limit=1).with_query(**term), "after", fresh_s=SLOW_REFRESH_S)).rows:
+            return {name: value for name, value in {**filters, **term}.items() if value}
+    return filters
 
 
 async def _load_task_table(ctx: PageContext, filters: Mapping[str, str]) -> Mapping[str, object]:

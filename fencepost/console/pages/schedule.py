@@ -10,6 +10,7 @@ from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.definition import edits, settings, timeout_s
 from fencepost.console.duration_trend import duration_trend
 from fencepost.console.output import fetch_failure_lines
+from fencepost.console.pauses import find_pauses, with_pauses
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
 from fencepost.models.cluster import StatusForm
@@ -18,6 +19,7 @@ from fencepost.models.schedules import ExplainedForm
 
 ROWS: Final = 60
 MAX_OUTSTANDING: Final = 10
+MAX_EVENTS: Final = 100
 NEXT: Final = 10
 SOON: Final = 3
 """Upcoming occurrences listed unless the user asks for all."""
@@ -35,13 +37,12 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
     found = await ctx.read(api.schedules(schedule=full_name), fresh_s=FRESH_S)
     if not found.rows:
         return {"fetched": found, "row": None, "full_name": full_name}
-    runs, upcoming, changed, all_changes, definition, status = await asyncio.gather(
+    runs, upcoming, changed, definition, status = await asyncio.gather(
         ctx.read(api.runs(schedule=full_name, limit=ROWS, before=before), fresh_s=FRESH_S),
         ctx.read(
             api.next_occurrences(namespace=namespace, name=name, count=NEXT, explain=True), fresh_s=SLOW_REFRESH_S
         ),
-        ctx.search(api.events(schedule=full_name, limit=20), fresh_s=SLOW_REFRESH_S),
-        ctx.read(api.events(changes=True, limit=100), fresh_s=SLOW_REFRESH_S),
+        ctx.search(api.events(schedule=full_name, changes=True, limit=MAX_EVENTS), fresh_s=SLOW_REFRESH_S),
         _load_definition(ctx, full_name),
         ctx.full_status(),
     )
@@ -53,7 +54,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "full_name": full_name,
         "rule": describe_trigger(row),
         "runs": runs,
-        "lines": lines,
+        "lines": with_pauses(lines, find_pauses(changed.rows), is_first=not before, is_last=not runs.next_page),
         "trend": duration_trend(lines),
         **await _load_outstanding(ctx, full_name, status),
         "pool_problem": health.pool_problem(row.pool, status),
@@ -61,7 +62,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "next": upcoming,
         "ahead": [] if before else upcoming_rows(explained, None if "next" in ctx.params else SOON),
         "changed": changed,
-        "edits": edits(changed.rows, [each for each in all_changes.rows if each.run_id and each.schedule == full_name]),
+        "edits": edits(changed.rows),
         "pairs": list(settings(row, definition)),
         "timeout_s": timeout_s(definition),
     }

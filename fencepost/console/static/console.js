@@ -97,6 +97,7 @@
     if (find("#question")) forgetRerunLink();
     const zone = find("input[data-browser-zone]");
     if (zone) zone.value = Intl.DateTimeFormat().resolvedOptions().timeZone;
+    find("[data-browser-zone-name]")?.append(`, ${zone.value}`);
     for (const each of document.querySelectorAll("nav [aria-current]")) {
       const bar = each.parentElement; // on a phone it is longer than the screen
       bar.scrollLeft = each.offsetLeft - bar.offsetLeft - (bar.clientWidth - each.offsetWidth) / 2;
@@ -119,7 +120,10 @@
   });
   document.addEventListener("htmx:after:swap", () => {
     const question = find("#question");
-    if (question?.childElementCount && !question.open) question.showModal();
+    if (question?.childElementCount && !question.open) {
+      question.showModal();
+      question.scrollTop = 0; // the browser has scrolled to the first field, past the title and the cautions
+    }
     restoreInputs();
   });
   document.addEventListener("close", (event) => {

@@ -73,6 +73,7 @@
     if (!isChange(ctx)) return;
     if (ctx.sourceElement.ariaBusy === "true") event.preventDefault();
     else setBusy(ctx.sourceElement, true);
+    ctx.sourceElement.querySelector("#refusal p")?.remove(); // it says nothing about this request
   });
   document.addEventListener("htmx:after:request", (event) => {
     if (!isReply(event.detail.ctx) || isRejection(event.detail.ctx)) event.preventDefault();
@@ -80,7 +81,11 @@
   document.addEventListener("htmx:finally:request", (event) => {
     const { ctx } = event.detail;
     if (isChange(ctx)) setBusy(ctx.sourceElement, false);
-    if (isReply(ctx) && !isRejection(ctx)) return;
+    if (isReply(ctx) && !isRejection(ctx)) {
+      // A refused form stays on the page, and its outcome is now known.
+      for (const notice of ctx.sourceElement.querySelectorAll("[data-notice]")) notice.remove();
+      return;
+    }
     const { aborted, reason } = ctx.request.signal;
     const isSuperseded = aborted && reason !== "timeout"; // by the preview of a later tick
     // Live regions and output try again by themselves.

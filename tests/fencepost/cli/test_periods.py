@@ -179,14 +179,14 @@ async def corrected_failure():
     return site, failed
 
 
-async def test_the_console_refuses_a_trigger_after_a_correction_with_the_rerun():
+async def test_the_console_refuses_a_trigger_after_a_correction_and_links_to_the_failure():
     site, failed = await corrected_failure()
     async with console((site.voter, site.follower)) as pages:
         await pages.sign_in()
         dialog = await pages.get("act/trigger?schedule=demo/payout")
         assert ("has outstanding work" in dialog, "extra run" in dialog) == (True, False)
         refusal = await (await pages.post("act/trigger", **hidden_fields(dialog))).text()
-    assert (f"rerun {failed} --current" in refusal, "--force" in refusal) == (True, False)
+    assert (f'runs/{failed}"' in refusal, "--force" in refusal) == (True, False)
     assert site.work() == []
 
 

@@ -14,6 +14,7 @@ from fencepost.runner.schedule_spec import Every, PoolSpec
 from tests.support import payouts
 from tests.support.console import console
 from tests.support.management import OPERATOR, VIEWER
+from tests.support.required import schedule, site_with
 from tests.support.responses import build
 from tests.support.rows import endpoint
 
@@ -34,8 +35,8 @@ async def test_each_change_is_one_line_with_who_when_and_why(scenario: payouts.P
         text = await site.get("changes")
         first, applied, acquired = rows(text)
         assert first == "03:03:57 jonas cancelled search/reindex, run of 02:15 “blocks the shop&#39;s search”"
-        assert applied.startswith("Tue 00:00 alice applied 14 schedules ops/heartbeat, payouts/fx-rates,")
-        assert acquired == "Tue 00:00 node1 took over"
+        assert applied.startswith("Tue 15 Dec 00:00 alice applied 14 schedules ops/heartbeat, payouts/fx-rates,")
+        assert acquired == "Tue 15 Dec 00:00 node1 took over"
         assert "jonas made the latest change" in text
 
 
@@ -75,10 +76,14 @@ async def test_a_viewer_sees_the_same_changes_without_reasons(scenario: payouts.
     assert [each.partition(" “")[0] for each in operator] == viewer
 
 
-async def test_the_schedule_filter_lists_its_definition_changes(scenario: payouts.PayoutsDriver) -> None:
+async def test_the_schedule_filter_lists_the_changes_of_its_definition_and_its_runs(
+    scenario: payouts.PayoutsDriver,
+) -> None:
     async with console(payouts.voters(bad=True, driver=scenario)) as site:
         await site.sign_in()
-        assert rows(await site.get("changes?schedule=search/reindex")) == ["Tue 00:00 alice applied search/reindex"]
+        cancelled, applied = rows(await site.get("changes?schedule=search/reindex"))
+        assert "jonas cancelled search/reindex" in cancelled
+        assert applied == "Tue 15 Dec 00:00 alice applied search/reindex"
         assert "No changes recorded." in await site.get("changes?schedule=search/nothing")
 
 
@@ -92,7 +97,7 @@ async def test_the_list_is_paged_by_the_voters(
         while older := re.search(r'href="\./(changes\?[^"]*before=[^"]*)"', text):
             found += rows(text)
             text = await site.get(older[1].replace("&amp;", "&"))
-        assert [each.split()[each.startswith("Tue") + 1] for each in found + rows(text)] == ["jonas", "alice", "node1"]
+        assert [re.search(r":\d\d (\w+)", each)[1] for each in found + rows(text)] == ["jonas", "alice", "node1"]
 
 
 async def test_newer_changes_are_offered_without_shifting_the_list(scenario: payouts.PayoutsDriver) -> None:
@@ -116,3 +121,21 @@ async def test_an_unavailable_audit_log_is_not_shown_as_empty(scenario: payouts.
         text = await site.get("changes")
         assert "The audit log is unavailable" in text
         assert "No changes recorded" not in text
+
+
+async def test_a_schedules_old_triggers_backfills_and_resolutions_are_listed_under_its_name() -> None:
+    work = await site_with(schedule(), schedule("other"))
+    work.skip(1, 3)
+    await work.named("/v1/backfill", include_skipped=True, **{"from": work.at(1), "to": work.at(2)})
+    await work.named("/v1/resolve/range", outcome="done", **{"from": work.at(3), "to": work.at(3)})
+    await work.named("/v1/trigger")
+    for path in ("/v1/disable", "/v1/enable") * 60:
+        await work.named(path, "other")
+    async with console((work.voter, work.follower)) as site:
+        await site.sign_in()
+        panel = (await site.get("schedules/demo/payout")).partition('id="edits"')[2]
+        for found in (rows(panel), rows(await site.get("changes?schedule=demo/payout"))):
+            assert len(found) == 4
+            for text in ("triggered demo/payout", "backfilled 2 runs of demo/payout", "1 occurrence of demo/payout"):
+                assert sum(text in each for each in found) == 1, text
+    assert [each["op"] for each in await work.get("/v1/events", schedule="demo/payout")] == ["apply"]

@@ -69,8 +69,8 @@ def test_failing_endpoints_are_listed_first() -> None:
         ("media/c", "Disabled", OFF.format("410 Gone for two runs")),
         ("media/d", "Failing", "5 tries in a row failed"),
         ("media/a", "Healthy", None),
-        ("media/b", "Healthy", "the last try failed with HTTP 503"),
-        ("media/e", "Healthy", "the last try failed without a response"),
+        ("media/b", "Unsteady", "the last try failed with HTTP 503"),
+        ("media/e", "Unsteady", "the last try failed without a response"),
         ("media/f", "Unused", UNUSED),
     ]
     assert found[-2].url == "secret cdn-url"
@@ -91,15 +91,17 @@ async def test_the_page_lists_undelivered_webhooks_with_reasons(failed_deliverie
     async with console(incident.voters(failed_deliveries.db), now_ms=lambda: failed_deliveries.now_ms) as site:
         await site.sign_in()
         text = await site.get("deliveries")
-        assert "All endpoints are healthy" in text
+        assert "The last try failed at 1 endpoint" in text
         cdn, pager = rows(text, "endpoints")
-        assert cdn.startswith("media/cdn https://ledger.example/… Healthy the last try failed with HTTP 503. 1 waiting")
+        assert cdn.startswith(
+            "media/cdn https://ledger.example/… Unsteady the last try failed with HTTP 503. 1 waiting"
+        )
         assert pager.startswith("ops/pager https://ledger.example/… Healthy 1 waiting")
         assert rows(text, "deliveries") == [
             "03:16 Failed media/resize to cdn: HTTP 503 Redeliver …",
             "03:14 Failed media/resize to cdn: HTTP 503 Redeliver …",
-            "03:00 Pending media/thumbnails to cdn: HTTP 503. Its next try is due; expires Fri 03:00",
-            "02:41:07 Pending ops/on-call to pager. Its next try is due; expires Fri 02:41:07",
+            "03:00 Pending media/thumbnails to cdn: HTTP 503. Its next try is due; expires Fri 18 Dec 03:00",
+            "02:41:07 Pending ops/on-call to pager. Its next try is due; expires Fri 18 Dec 02:41:07",
         ]
 
 
@@ -112,8 +114,8 @@ async def test_a_delivery_that_is_not_retried_shows_why() -> None:
     async with console(incident.voters(scenario.db), now_ms=lambda: scenario.now_ms) as site:
         await site.sign_in()
         assert rows(await site.get("deliveries?state=Pending"), "deliveries") == [
-            "03:00 Pending media/thumbnails to cdn: HTTP 503. No retry before its deadline; expires Fri 03:00",
-            "02:41:07 Pending ops/on-call to pager. Its endpoint is disabled; expires Fri 02:41:07",
+            "03:00 Pending media/thumbnails to cdn: HTTP 503. No retry before its deadline; expires Fri 18 Dec 03:00",
+            "02:41:07 Pending ops/on-call to pager. Its endpoint is disabled; expires Fri 18 Dec 02:41:07",
         ]
 
 
@@ -205,3 +207,12 @@ async def test_unavailable_deliveries_are_not_shown_as_empty(failed_deliveries: 
         text = await site.get("deliveries")
         assert "Delivery status is unavailable" in text
         assert "No undelivered" not in text
+
+
+async def test_a_response_without_a_body_is_listed() -> None:
+    scenario = incident.build_incident()
+    scenario.apply(scenario.define_schedule("media/resize", Every(60), webhook="cdn", retry=Retry(attempts=1)))
+    run_id = scenario.run_occurrence("media/resize", "17T03:14:00", 1, exit_code=None, http_status=204)
+    async with console(incident.voters(scenario.db)) as site:
+        await site.sign_in()
+        assert "Attempt 1, HTTP 204" in await site.get(f"runs/{run_id}")

@@ -9,6 +9,7 @@ import pytest
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.ids import job_name
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from tests.fencepost.console.test_browser import signed_in
 from tests.support import incident
 from tests.support.browser import SIZES, accessibility_violations, browser
 from tests.support.browser import page as browser_page
@@ -201,3 +202,30 @@ async def test_the_list_of_changes_shows_a_job_id_as_it_was_submitted():
 
 async def test_the_unknown_page_names_the_task_of_a_job(site):
     assert re.search(r">ops/lost</a> <span[^>]*>task charge<", await site.get("unknown"))
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("prefix=ops/Order-42", ["Order-42"]),
+        ("prefix=ops/job:Order-4", ["Order-43", "Order-42"]),
+        ("prefix=../a", [ODD_ID]),
+        ("prefix=ops/Order-42&namespace=shop", []),
+    ],
+)
+async def test_the_list_finds_a_job_by_the_name_that_it_prints(site, query, expected):
+    found = [each for each in links(await site.get(f"jobs?{query}")) if "jobs/show" in each]
+    assert found == [f"./{job_path(each)}" for each in expected]
+
+
+@pytest.mark.host
+async def test_a_long_task_name_fits_on_a_phone():
+    driver = incident.build_incident()
+    task = "billing.invoices.tasks.send_the_monthly_statement_to_customer"
+    run_id = submit(driver, "long", namespace="ops", call=TaskTarget(task, {})).detail["run_id"]
+    async with console(incident.voters(driver.db)) as site, browser() as chromium:  # noqa: SIM117
+        async with browser_page(chromium, site.url, width=390) as window:
+            await signed_in(window, site.url)
+            for path in (job_path("long"), f"runs/{run_id}", "jobs", f"jobs?task={task}", "runs", ""):
+                await window.goto(site.url + path)
+                assert await window.evaluate("document.documentElement.scrollWidth <= innerWidth"), path

@@ -5,9 +5,10 @@ from html import unescape
 
 import pytest
 
-from fencepost.console.attestation import HOST_STATEMENT
+from fencepost.console.attestation import HOST_STATEMENT, STATEMENT
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.worker.protocol import Quiet
+from tests.fencepost.console.test_bulk_actions import hidden_fields
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.lost_hosts import ON_WEB_1, lost_host, lost_pods, quiesced, served
@@ -59,6 +60,21 @@ async def test_advice_and_grounds_depend_on_where_the_work_runs(name, advice, gr
     assert ("/proc/" in text, "its host is destroyed" in form) == (name == "close", name == "close")
 
 
+@pytest.mark.parametrize("name", ["pod-away", "remote"])
+async def test_a_pod_or_remote_job_is_attested_alone_on_its_own_grounds(name):
+    driver, runs = lost_host()
+    voters = served(driver)
+    async with console(voters) as site:
+        await site.sign_in(RECOVERY)
+        form = await dialog(site, f"unknown?run={runs[name]}", "attest")
+        ground = re.search(r'name="ground" value="([^"]+)"', form)[1]
+        answers = {"ground": ground, "evidence": "OPS-9", "statement": STATEMENT, "attester": "Rita"}
+        outcome = await (await site.post("act/attest", **hidden_fields(form), **answers)).text()
+        assert ("Done." in outcome, f"review?run={runs[name]}" in outcome) == (True, True)
+        assert f"({ground}: OPS-9)" in await site.get(f"runs/{runs[name]}")
+    assert quiesced(voters[0], runs) == {name}
+
+
 @pytest.mark.host
 async def test_attesting_a_host_in_a_browser():
     driver, runs = lost_host()
@@ -68,7 +84,9 @@ async def test_attesting_a_host_in_a_browser():
         await window.fill("input[name=token]", TOKENS[OPERATOR].decode())
         await window.click("text=Sign in >> nth=-1")
         await window.wait_for_selector("text=Review and attest web-1")
+        await window.set_viewport_size({"width": 390, "height": 600})
         await window.click("text=Review and attest web-1")
+        assert (await window.locator("#question-title").bounding_box())["y"] > 0
         await window.set_viewport_size({"width": 1280, "height": 720})
         button = await window.locator("dialog >> button:has-text('Attest 4')").bounding_box()
         frame = await window.locator("#question").bounding_box()

@@ -53,7 +53,8 @@ async def test_query_parameters_filter_runs(scenario: incident.IncidentDriver) -
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         found = rows(await site.get("runs?schedule=ops/nightly-backup&state=&worker="))
-        assert [row.split()[1:3] for row in found] == [["Unknown", "ops/nightly-backup"], ["02:30", "Succeeded"]]
+        starts = [row.partition(" ops/nightly-backup")[0] for row in found]
+        assert starts == ["02:30 Unknown", "Wed 16 Dec 02:30 Succeeded"]
         assert rows(await site.get("runs?state=Failed")) == [
             row for row in rows(await site.get("runs")) if "Failed" in row
         ]

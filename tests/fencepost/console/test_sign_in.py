@@ -1,14 +1,17 @@
 """Sign-in by invitation, and with a token that a proxy supplies."""
 
+import asyncio
 import hashlib
 import html
 import re
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from fencepost.cluster.http.auth import Authenticator
 from fencepost.config.invitation import Invitation
+from fencepost.console.sessions import IDLE_S
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.api.routes import StdinHandler
@@ -65,9 +68,55 @@ async def test_an_invitation_leads_to_the_linked_page_with_a_token_that_works_ag
     assert "Signed in as <b>ben</b>, inspector" in await answer.text()
     await site.post("sign-out")
     second = fields(await submit(site, "sign-in", token=invitation()))
-    assert "has used this invitation" in await submit(site, "join", **second)
+    refusal = await submit(site, "join", **second)
+    assert ("was already used" in refusal, second["token"] in refusal) == (True, False)
     assert "Signed in as" not in await submit(site, "sign-in", token=second["token"])
     assert "Signed in as <b>ben</b>" in await submit(site, "sign-in", token=offer["token"])
+    changes = await site.get("changes")
+    assert (changes.count("joined"), changes.count("was refused for reusing the invitation of")) == (1, 1)
+
+
+async def test_an_invitation_that_expires_while_its_token_is_shown_leads_back_to_the_sign_in_page(invited):
+    site, owner = invited
+    offer = fields(await submit(site, "sign-in", token=invitation()))
+    owner.clock.now_ms += 3_600_000
+    refusal = await submit(site, "join", **offer)
+    assert ("<h1>Sign in</h1>" in refusal, "has expired" in refusal, offer["token"] in refusal) == (True, True, False)
+    assert "unknown, expired or revoked" in await submit(site, "sign-in", token=offer["token"])
+
+
+async def test_an_expired_session_changes_nothing_and_signing_in_again_leads_to_the_same_page(invited):
+    site, owner = invited
+    await site.sign_in()
+    form = fields(await site.get("act/freeze"))
+    site.site.auth.sessions.mono_s = lambda: IDLE_S
+    assert "Signed in as" in await site.get("cluster")
+    site.site.auth.sessions.mono_s = lambda: 2 * IDLE_S + 1
+    assert "Your session expired" in await submit(site, "act/freeze", **form, because="incident")
+    assert not queries.head(owner.db).frozen
+    answer = await site.sign_in(back=fields(await site.get("runs?state=Failed"))["back"])
+    assert str(answer.url) == f"{site.url}runs?state=Failed"
+
+
+async def test_a_revocation_signs_out_although_the_voter_is_slower_than_the_page(invited, monkeypatch):
+    site, owner = invited
+    await site.post("join", invitation=invitation(), token="a" * 64)
+    await change(owner, "/v1/credentials/revoke", {"name": "ben"}, 3)
+    monkeypatch.setattr("fencepost.console.account.PAGE_WAIT_S", 0)
+    monkeypatch.setattr("fencepost.console.account.DEGRADED_WAIT_S", 0)
+    handler, may_respond = site.voters.handlers["node1"], asyncio.Semaphore(0)
+
+    async def answer(*request):
+        await may_respond.acquire()
+        return await handler.answer(*request)
+
+    site.voters.handlers["node1"] = SimpleNamespace(answer=answer)
+    assert "Signed in as <b>ben</b>" in await site.get("cluster")
+    refreshes = [task for task in asyncio.all_tasks() if task.get_coro().__name__ == "_refresh"]
+    for _ in refreshes:
+        may_respond.release()
+    await asyncio.gather(*refreshes, return_exceptions=True)
+    assert "<h1>Sign in</h1>" in await site.get("cluster")
 
 
 async def test_a_lost_response_does_not_lose_the_invitation(invited):

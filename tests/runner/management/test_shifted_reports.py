@@ -156,7 +156,9 @@ async def test_the_console_shows_both_times():
         run_page = await site.get(f"runs/{desk.record('01-25').run_id}")
 
     def pairs(page):
-        return re.findall(r'datetime="(\S{10})[^"]*"(?:(?!datetime=).)*shifted to <time[^>]* datetime="(\S{10})', page)
+        return re.findall(
+            r'datetime="(\S{10})[^"]*"(?:(?!datetime=).)*shifted to (?:today )?<time[^>]* datetime="(\S{10})', page
+        )
 
     assert pairs(run_page) == [("2026-01-25", "2026-01-23")]
     assert {("2026-01-25", "2026-01-23"), ("2026-04-25", "2026-04-24")} <= set(pairs(schedule_page))
