@@ -52,12 +52,16 @@ class OutputFolder:
     def read(self, run_id: str, attempt: int, stream: str, offset: int, max_bytes: int) -> tuple[int, bytes]:
         """Read from `offset`, skipping discarded bytes; return the actual start offset and the data.
 
-        At the end of the output, the data is empty and the offset unchanged.
+        At the end of the output, the data is empty and the offset unchanged. The chunk continues into the next file,
+        because a reader takes a short one for the end of the output, but never spans discarded bytes.
         """
         directory = self.directory(run_id, attempt)
         parts = self._list_parts(directory, stream)
         within = max((begin for begin in parts if begin <= offset), default=None)
+        start, found = offset, b""
         for begin in sorted(begin for begin in parts if begin == within or begin > offset):
+            if found and (begin != start + len(found) or len(found) == max_bytes):
+                break
             with (
                 suppress(FileNotFoundError),
                 (directory / parts[begin]).open("rb") as file,
@@ -65,10 +69,9 @@ class OutputFolder:
                 if offset - begin >= file.seek(0, os.SEEK_END):  # a seek far beyond the end fails
                     continue
                 file.seek(max(0, offset - begin))
-                found = file.read(max_bytes)
-                if found:
-                    return max(begin, offset), found
-        return offset, b""
+                start = start if found else max(begin, offset)
+                found += file.read(max_bytes - len(found))
+        return start if found else offset, found
 
     def read_backward(self, run_id: str, attempt: int, stream: str, end: int, max_bytes: int) -> tuple[int, bytes]:
         """Read the chunk that ends at `end`, or at the end of the output; return its start offset and the data.

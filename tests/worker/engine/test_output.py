@@ -109,6 +109,15 @@ def test_the_tail_is_at_most_a_kibibyte_of_utf8() -> None:
     assert tail_text(b"a" * 5000 + b"end").endswith("end")
 
 
+def test_a_chunk_continues_into_the_next_file_but_not_across_discarded_bytes(folder: Path) -> None:
+    content = bytes(range(57))
+    kept(folder, [content])
+    outputs = OutputFolder(folder)
+    assert outputs.read(RUN, 1, "out", 38, 15) == (38, content[38:53])
+    assert outputs.read(RUN, 1, "out", 8, 99) == (8, content[8:10])
+    assert outputs.read(RUN, 1, "out", 10, 99) == (30, content[30:])
+
+
 def test_an_offset_beyond_the_largest_possible_file_reads_nothing(folder: Path) -> None:
     kept(folder, [b"so far"])
     for offset in (10**15 - 1, 1 << 63):  # the first exceeds ext4's limit, the second that of any file system
