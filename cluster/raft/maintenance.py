@@ -50,7 +50,8 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
-MIN_UNSAVED_BYTES: Final = 128 << 10
+MIN_UNSAVED_BYTES: Final = 32 << 10
+"""This much plans 200 schedules, which changes over 1,000 pages once the tables are large."""
 TARGET_STALL_S: Final = 0.11
 """A save that would block heartbeats for longer than this comes sooner instead (`next_save_bytes`)."""
 LARGE_SAVE_BYTES: Final = 128 << 10

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from dataclasses import dataclass, field
-from heapq import nsmallest
 from typing import Final
 
 from fencepost.runner.checkpoint.records import (
@@ -66,7 +65,7 @@ class CachedRows:
         """Return only the rows that commands need soonest: running runs, the oldest Pending ones, and their schedules."""
         unfinished = (run for run in self.runs.values() if run.ended_ms is None)
         kept = CachedRows(self.head, pools=self.pools)
-        for run in nsmallest(max_runs, unfinished, key=lambda run: (run.state is _PENDING, run.run_id)):
+        for run in sorted(unfinished, key=lambda run: (run.state is _PENDING, run.run_id))[:max_runs]:
             kept.runs[run.run_id], kept.attempts[run.run_id] = run, self.attempts[run.run_id]
             if (schedule := self.schedules.get(run.schedule_id)) is not None:
                 kept.schedules[run.schedule_id] = schedule
