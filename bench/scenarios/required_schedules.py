@@ -45,7 +45,11 @@ LATE_BY_S: Final = 600
 STALL_MS: Final = 150
 PAGE_S: Final = 60
 IDLE_PERCENT: Final = 10
+STATUS_MS: Final = 1_000
+TAKEOVER_GROWTH: Final = 1.3
+"""Over linear growth. Runs are stored in another order than their schedules, so in larger tables fewer share a page."""
 DUE: Final = "all due at once"
+TAKEOVER: Final = "taking over"
 _COLUMNS: Final = (
     *("phase          ", "seconds", "CPU s", "elections", "stall ms: owner", "followers", "canary skips"),
     *("idle CPU %", "first page s", "peak MiB", *(f"{view} ms" for view in VIEWS)),
@@ -88,6 +92,7 @@ def check_targets(phases: Sequence[Phase]) -> list[Check]:
     page_s = next(each.page_s for each in phases if each.name == DUE)
     assert page_s is not None, "that phase waits for the page"
     idle_percent = 100 * max(each.idle_share or 0 for each in phases)
+    status_ms = max(each.view_ms.get("status", 0) for each in phases)
     failed_views = sum(duration_ms == math.inf for each in phases for duration_ms in each.view_ms.values())
     return [
         Check("Elections", sum(each.elections for each in phases), at_most(0)),
@@ -95,6 +100,7 @@ def check_targets(phases: Sequence[Phase]) -> list[Check]:
         Check("Skips of the canary", sum(each.canary_skips for each in phases), at_most(0)),
         Check("From the first failure to the first page, s", page_s, at_most(PAGE_S)),
         Check("CPU while nothing changes, % of a core", idle_percent, at_most(IDLE_PERCENT)),
+        Check("Slowest `status`, ms", status_ms, at_most(STATUS_MS)),
         Check("Views that failed", failed_views, at_most(0)),
     ]
 
@@ -102,8 +108,10 @@ def check_targets(phases: Sequence[Phase]) -> list[Check]:
 def check_growth(small: Sequence[Phase], large: Sequence[Phase], factor: float) -> list[Check]:
     """Return how CPU time and memory grew with `factor` times as many schedules."""
     linear = at_most(factor)
-    pairs = zip(small, large, strict=True)
-    checks = [Check(f"CPU time, {before.name}", after.cpu_s / before.cpu_s, linear) for before, after in pairs]
+    checks = []
+    for before, after in zip(small, large, strict=True):
+        target = at_most(TAKEOVER_GROWTH * factor) if before.name == TAKEOVER else linear
+        checks.append(Check(f"CPU time, {before.name}", after.cpu_s / before.cpu_s, target))
     memory = max(each.peak_mib for each in large) / max(each.peak_mib for each in small)
     return [*checks, Check("Peak memory", memory, linear)]
 
@@ -143,7 +151,7 @@ def _measure_lateness(voters: Runners, size: int, idle_s: int) -> Iterator[Phase
     """Start a cluster whose schedules are all overdue. The first jobs hang, so the rest wait for their slots."""
     effects = Effects(voters.processes.folder)
     _seed(voters, size, math.floor(time.time()) - LATE_BY_S)
-    recorder = _start(voters, "taking over")
+    recorder = _start(voters, TAKEOVER)
     started_s = time.time()
     _wait_for(voters, recorder, "all runs", lambda: _count_runs(voters, "Pending") + effects.count() >= size)
     yield recorder.finish("all late")

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from bench.scenarios.required_schedules import DUE, check_growth, check_targets, first_page_s
+from bench.scenarios.required_schedules import DUE, TAKEOVER, check_growth, check_targets, first_page_s
 from bench.support.canary import first_occurrence_s
 from bench.support.phases import Phase
 from fencepost.runner.planning.due_schedules import next_fire_time_of
@@ -25,7 +25,8 @@ def missed(checks):
         ({"page_s": 61}, "From the first failure"),
         ({"page_s": math.inf}, "From the first failure"),
         ({"idle_share": 0.11}, "CPU while nothing changes"),
-        ({"view_ms": {"status": math.inf}}, "Views"),
+        ({"view_ms": {"status": 1_001}}, "Slowest `status`"),
+        ({"view_ms": {"/metrics": math.inf}}, "Views"),
     ],
 )
 def test_one_bad_figure_in_one_phase_misses_its_target(figures, title):
@@ -38,6 +39,12 @@ def test_only_growth_beyond_the_ratio_of_the_sizes_misses_its_target():
     small = [Phase("applying", cpu_s=2, peak_mib=100), Phase(DUE, cpu_s=3, peak_mib=110)]
     large = [Phase("applying", cpu_s=20, peak_mib=200), Phase(DUE, cpu_s=31, peak_mib=1_200)]
     assert missed(check_growth(small, large, 10)) == [f"CPU time, {DUE}", "Peak memory"]
+
+
+@pytest.mark.parametrize(("cpu_s", "is_missed"), [(13, False), (13.1, True)])
+def test_a_takeover_may_grow_somewhat_faster(cpu_s, is_missed):
+    small, large = (Phase(TAKEOVER, cpu_s=each, peak_mib=100) for each in (1, cpu_s))
+    assert bool(missed(check_growth([small], [large], 10))) is is_missed
 
 
 def test_a_page_about_another_problem_does_not_count(tmp_path):

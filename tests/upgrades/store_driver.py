@@ -1,7 +1,7 @@
 """Apply log entries to real checkpoint files: `python store_driver.py JOBS.json`. Runs under any build.
 
 Each job opens a folder's checkpoint.db, optionally installs a snapshot, applies entries, and writes a new snapshot.
-The output lists, per job, the two digests that voters compare and the snapshot as a leader would announce it.
+The output lists, per job, the two digests that voters compare, the indexes, and the snapshot as a leader would announce it.
 """
 
 import json
@@ -43,6 +43,9 @@ def run(folder, cluster_id, entries, snapshot):
             pass
         copy = make_copy(store.path, folder / "snapshot")
         return {
+            "indexes": store.read(
+                lambda db: dict(db.execute("SELECT name, sql FROM sqlite_schema WHERE type = 'index'"))
+            ),
             "digests": [store.digest.hex(), contents[1].hex()],
             "snapshot": [str(copy.path), copy.index, copy.term, copy.total, copy.digest.hex()],
         }

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from fencepost.cluster.entry import REGULAR
+from fencepost.runner.checkpoint.tables.schema_upgrade import RETIRED_INDEXES, expected_objects
 from tests.support.processes import ROOT
 from tests.support.releases import PREVIOUS, fixtures_of, release_build, run_python
 from tests.upgrades.freeze import HERE
@@ -29,8 +30,8 @@ def covering_logs(release):
 
 
 def take_turns(folder, logs, builds, *, by_snapshot=False):
-    """Have each build apply its share of every log; return the digests after each turn."""
-    digests, snapshots = [], [None] * len(logs)
+    """Have each build apply its share of every log; return the digests and the first log's indexes after each turn."""
+    digests, indexes, snapshots = [], [], [None] * len(logs)
     for turn, build in enumerate(builds):
         jobs = []
         for n, (log, snapshot) in enumerate(zip(logs, snapshots, strict=True)):
@@ -48,22 +49,29 @@ def take_turns(folder, logs, builds, *, by_snapshot=False):
         assert done.returncode == 0, done.stderr
         results = json.loads(done.stdout)
         digests.append([each["digests"] for each in results])
+        indexes.append(results[0]["indexes"])
         snapshots = [each["snapshot"] for each in results]
-    return digests
+    return digests, indexes
 
 
 @pytest.fixture(scope="module")
 def reference(tmp_path_factory):
-    """The previous release's build and logs, and the digests that it computes on its own."""
+    """The previous release's build and logs, and the digests and indexes that it has on its own."""
     old, logs = release_build(PREVIOUS), covering_logs(PREVIOUS)
-    digests = take_turns(tmp_path_factory.mktemp("reference"), logs, [old] * 3)
+    digests, indexes = take_turns(tmp_path_factory.mktemp("reference"), logs, [old] * 3)
     assert len({contents for _, contents in digests[-1]}) == len(logs) > 5
-    return old, logs, digests
+    return old, logs, digests, indexes[-1]
 
 
 @pytest.mark.parametrize("by_snapshot", [False, True], ids=["same files", "snapshots"])
 @pytest.mark.parametrize("order", ["old new old", "new old new"])
 def test_both_builds_reach_the_digests_of_the_release(tmp_path, reference, order, by_snapshot):
-    old, logs, expected = reference
+    old, logs, expected, old_indexes = reference
     builds = [{"old": old, "new": ROOT}[name] for name in order.split()]
-    assert take_turns(tmp_path, logs, builds, by_snapshot=by_snapshot) == expected
+    digests, indexes = take_turns(tmp_path, logs, builds, by_snapshot=by_snapshot)
+    assert digests == expected
+    new_indexes = {name: sql for name, _, sql in expected_objects() if " INDEX " in sql}
+    for build, found in zip(builds, indexes, strict=True):
+        needed = old_indexes if build == old else new_indexes
+        assert needed.items() <= found.items(), "each build has its own indexes, as it defines them"
+        assert build == old or found.keys().isdisjoint(RETIRED_INDEXES)

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Endpoint, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.schema import TARGET_ENDPOINT, WILL_SEND
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME
 from fencepost.runner.schedule_spec import EndpointSpec, OnEvents, ScheduleSpec
@@ -31,9 +31,8 @@ _DELIVERED_MS: Final = (
 )
 """When the newest of an endpoint's successful deliveries finished, or NULL."""
 _SCHEDULES: Final = (
-    "SELECT name FROM schedules INDEXED BY schedules_to_endpoint"  # noqa: S608 -- constants
-    f" WHERE namespace = ? AND deleted_ms IS NULL AND {TARGET_ENDPOINT} IS NOT NULL AND {TARGET_ENDPOINT} = ?"
-    f" AND ({NOT_JOB} OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
+    "SELECT name FROM schedules INDEXED BY schedules_by_endpoint"  # noqa: S608 -- constants
+    f" WHERE {WILL_SEND} AND namespace = ? AND {TARGET_ENDPOINT} = ? AND deleted_ms IS NULL ORDER BY name LIMIT 1"
 )
 _RUNS: Final = "SELECT run_id FROM runs WHERE namespace = ? AND endpoint = ? AND state IN ('Pending', 'Active', 'Cancelling') LIMIT 1"
 

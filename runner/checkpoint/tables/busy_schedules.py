@@ -1,6 +1,10 @@
-"""Searches the schedules that have an unfinished run. Idle schedules and one-off jobs cost it nothing."""
+"""Searches the schedules that have an unfinished run. Idle schedules and one-off jobs cost it nothing.
 
-# ruff: noqa: S608 -- statements are built from constants; values are always bound
+In a burst, every schedule is busy. A search therefore first rules out what it can from one covering index, at a small
+fraction of the cost of reading each schedule's row.
+"""
+
+
 
 import json
 import sqlite3
@@ -9,16 +13,12 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.runner.checkpoint.tables.schema import KEEPS_SCHEDULE_BUSY
-from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
+from fencepost.runner.checkpoint.tables.slices import AFTER_ALL, INDEX_SLICE_ROWS, SLICE_ROWS, Sliced
 
-# It seeks past the other runs of each schedule, of which a backfill adds up to a thousand.
-_NEXT_IDS: Final = f"""
-    WITH RECURSIVE busy (id) AS (
-        VALUES (?) UNION ALL SELECT (
-            SELECT schedule_id FROM runs INDEXED BY runs_of_busy_schedules
-            WHERE {KEEPS_SCHEDULE_BUSY} AND schedule_id > id ORDER BY schedule_id LIMIT 1
-        ) FROM busy WHERE id IS NOT NULL LIMIT ? + 1)
-    SELECT id FROM busy WHERE id IS NOT NULL"""
+_NEXT_RUNS: Final = (
+    f"FROM runs INDEXED BY open_runs_of_schedules WHERE {KEEPS_SCHEDULE_BUSY} AND runs.schedule_id > :after"
+)
+_LAST_OF_SLICE: Final = f"SELECT schedule_id {_NEXT_RUNS} ORDER BY schedule_id LIMIT 1 OFFSET :offset"
 
 
 class BusyScan:
@@ -34,23 +34,34 @@ class BusyScan:
         self._after = ""
 
     def select(
-        self, query: str, values: Mapping[str, object], namespaces: Collection[str] | None
+        self, may_match: str, query: str, values: Mapping[str, object], namespaces: Collection[str] | None
     ) -> Sliced[list[list[tuple[str, str, str]]]]:
         """Run a query for each slice of the next part, and return its sorted results for `slices.merge`.
 
         Args:
+            may_match: SQL that aggregates a schedule's entries in `open_runs_of_schedules`. It must be true for every
+                schedule for which `query` has a result.
             query: SQL that returns a namespace, a name and an ID. `:ids` is a JSON array of the slice's IDs.
         """
         results: list[list[tuple[str, str, str]]] = []
         while not self.is_done and len(results) < self._slices_per_part:
             db = yield
-            ids = self._next_ids(db)
+            ids = self._next_ids(db, may_match, values)
             rows = db.execute(query, {**values, "ids": json.dumps(ids)}) if ids else ()
             results.append(sorted(row for row in rows if namespaces is None or row[0] in namespaces))
         return results
 
-    def _next_ids(self, db: sqlite3.Connection) -> list[str]:
-        _, *ids = (schedule_id for (schedule_id,) in db.execute(_NEXT_IDS, (self._after, SLICE_ROWS)))
-        self.is_done = len(ids) < SLICE_ROWS
+    def _next_ids(self, db: sqlite3.Connection, may_match: str, values: Mapping[str, object]) -> list[str]:
+        last = db.execute(_LAST_OF_SLICE, {"after": self._after, "offset": INDEX_SLICE_ROWS}).fetchone()
+        query = (
+            f"SELECT schedule_id {_NEXT_RUNS} AND runs.schedule_id < :last"
+            f" GROUP BY schedule_id HAVING {may_match} ORDER BY schedule_id LIMIT {SLICE_ROWS}"
+        )
+        bounds = {"after": self._after, "last": AFTER_ALL if last is None else last[0]}
+        ids = [schedule_id for (schedule_id,) in db.execute(query, {**values, **bounds})]
+        is_full = len(ids) == SLICE_ROWS
+        if last is not None and not is_full:
+            ids.append(last[0])  # untested, because any number of its runs may lie beyond the slice
+        self.is_done = last is None and not is_full
         self._after = max(ids, default=self._after)
         return ids

@@ -24,7 +24,7 @@ _NEWEST: Final = f"SELECT run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id < ? O
 _ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NULL ORDER BY run_id LIMIT ?"
 _RESOLVED: Final = f"SELECT COUNT(*) FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NOT NULL"
 _SCHEDULES: Final = (
-    f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
+    f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_by_endpoint WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
     f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
 )
 _SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ?"

@@ -77,8 +77,8 @@ _ENDPOINTS: Final = (
     f"SELECT {ENDPOINT_COLUMNS}, (SELECT COUNT(*) FROM runs WHERE runs.namespace = endpoints.namespace"
     f" AND runs.endpoint = endpoints.name AND {SENDING}) FROM endpoints"
 )
-_HELD: Final = f"SELECT COUNT(*) FROM attempts WHERE authority = pools.name AND {HOLDING}"
-_POOLS: Final = f"SELECT name, capacity, ({_HELD}) - ({_HELD} AND exempt = 1) FROM pools"  # each has a covering index
+_HELD: Final = f"SELECT COUNT(*) FROM attempts WHERE authority = pools.name AND {HOLDING} AND exempt IS NOT 1"
+_POOLS: Final = f"SELECT name, capacity, ({_HELD}) FROM pools"
 
 Condition = tuple[object, ...]
 """An SQL fragment followed by its parameters."""

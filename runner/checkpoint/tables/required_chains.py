@@ -18,8 +18,8 @@ from fencepost.runner.checkpoint.tables.schema import (
 )
 
 
-def chains_through(condition: str = "TRUE", *, required: str = IS_REQUIRED_OR_DEFAULT) -> str:
-    """Return SQL that defines `chains` for the schedules in the JSON array `:ids` that meet a condition.
+def chains_through(*, required: str = IS_REQUIRED_OR_DEFAULT) -> str:
+    """Return SQL that defines `chains` for the schedules in the JSON array `:ids`.
 
     It has a row for each of these links and each required schedule that is the link, or runs after it. It reads only the
     links and the schedules below them.
@@ -31,7 +31,6 @@ def chains_through(condition: str = "TRUE", *, required: str = IS_REQUIRED_OR_DE
     return f"""
     WITH RECURSIVE below (link_id, id, in_namespace, upstream) AS (
         SELECT schedule_id, schedule_id, namespace, name FROM json_each(:ids) CROSS JOIN schedules ON schedule_id = value
-        WHERE {condition}
         UNION SELECT link_id, schedule_id, namespace, name FROM below CROSS JOIN schedules INDEXED BY schedules_after
         ON namespace = in_namespace AND {RUNS_AFTER} IS NOT NULL AND {RUNS_AFTER} = +upstream
     ), chains AS (

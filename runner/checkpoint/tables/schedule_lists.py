@@ -38,12 +38,12 @@ PROBLEM: Final = "IIF(troubled_by = 'untold', 'failed', troubled_by)"
 """SQL: a schedule's problem as users see it. `untold` is a failure that a new notification rule has yet to report."""
 _IS_TROUBLED: Final = "troubled_by IS NOT NULL AND enabled = 1"
 ALL_BY_NAME: Final = f"schedules_by_name WHERE {_ALL}"
-_DISABLED_BY_NAME: Final = f"schedules_disabled WHERE {DISABLED}"
+DISABLED_BY_NAME: Final = f"schedules_disabled WHERE {DISABLED}"
 _TROUBLED_BY_NAME: Final = "schedules_troubled WHERE troubled_by IS NOT NULL"
 _SELECT_UNHEALTHY: Final = ("namespace, name, schedule_id", "enabled AND deleted_ms IS NULL")
 _SOURCES: Final[dict[Only | None, tuple[str, str]]] = {
     None: (ALL_BY_NAME, "TRUE"),
-    "disabled": (_DISABLED_BY_NAME, "TRUE"),
+    "disabled": (DISABLED_BY_NAME, "TRUE"),
     "troubled": (_TROUBLED_BY_NAME, f"{_IS_TROUBLED} AND {_ALL}"),
 }
 """SQL for each filter: its index, and the condition on that index's rows."""

@@ -377,6 +377,8 @@ NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WH
 
 TARGET_ENDPOINT: Final = "json_extract(spec, '$.target.endpoint')"
 """SQL: the endpoint of a schedule of webhooks; NULL for one of commands."""
+WILL_SEND: Final = f"({NOT_JOB} OR job_due_ms IS NOT NULL) AND {TARGET_ENDPOINT} IS NOT NULL"
+"""SQL: the row is a schedule or a rule of webhooks, or a webhook job that has no run yet."""
 
 CHANGES: Final = (
     # Test frequent operations first, because SQLite rebuilds the IN list for each row that reaches it.
@@ -410,7 +412,6 @@ SHARES_PAYLOAD: Final = "has_own_payload IS NULL"
 """SQL: the target of the schedule or job is in `payloads`."""
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 """SQL: the schedule plans work."""
-PAUSED: Final = f"enabled = 0 AND {IS_SCHEDULE} AND deleted_ms IS NULL AND resume_ms IS NULL"
 # These three are spelled unusually, so that their indexes cannot change the plan, and so the order, of another query.
 DISABLED: Final = f"enabled < 1 AND {IS_SCHEDULE} AND deleted_ms IS NULL"
 """SQL: the schedule is paused, with or without an end."""
@@ -418,6 +419,7 @@ IS_DEFINED_SCHEDULE: Final = f"{IS_SCHEDULE} AND definition_revision + 1 > 0"
 """SQL: the same as `IS_SCHEDULE`."""
 HAS_SEVERAL_FORMER_NAMES: Final = "instr(former_names, ' ') > 0"
 """SQL: `former_names` has more than one entry."""
+DISPLACES: Final = f"{IS_SCHEDULE} AND json_extract(spec, '$.overlap') = 'cancel_previous'"
 HAS_PRUNED_HISTORY: Final = "pruned_before_ms + 1 > 0"
 REQUIRED_WITHIN_S: Final = "json_extract(spec, '$.required_within_s')"
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
@@ -478,7 +480,11 @@ _INDEXES: Final = (
     "CREATE INDEX runs_by_state ON runs (state, run_id)",
     f"CREATE INDEX runs_unsuccessful ON runs (namespace, state, ended_ms) WHERE {UNSUCCESSFUL}",
     "CREATE INDEX runs_open ON runs (schedule_id, beside, apart, run_id) WHERE ended_ms IS NULL",
-    f"CREATE INDEX runs_of_busy_schedules ON runs (schedule_id) WHERE {KEEPS_SCHEDULE_BUSY}",
+    # The last two columns make it a covering index.
+    (
+        "CREATE INDEX open_runs_of_schedules ON runs (schedule_id, run_id, triggered_ms, created_ms, ended_ms, schedule)"
+        f" WHERE {KEEPS_SCHEDULE_BUSY}"
+    ),
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
     f"CREATE INDEX runs_by_needs ON runs ({TASK_QUEUE}, not_before_ms, run_id) WHERE {IN_LANE} AND {NOT_DELIVERY}",
@@ -521,10 +527,10 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",
     f"CREATE INDEX schedules_renamed_again ON schedules (namespace, former_names) WHERE {HAS_SEVERAL_FORMER_NAMES}",
-    f"CREATE INDEX schedules_paused ON schedules (namespace, name) WHERE {PAUSED}",
     f"CREATE INDEX schedules_disabled ON schedules (namespace, name) WHERE {DISABLED}",
     f"CREATE INDEX schedules_by_definition ON schedules (definition_revision) WHERE {IS_DEFINED_SCHEDULE}",
     f"CREATE INDEX schedules_by_limit ON schedules ({REQUIRED_WITHIN_S}) WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0",
+    f"CREATE INDEX schedules_displacing ON schedules (schedule_id) WHERE {DISPLACES}",
     "CREATE INDEX schedules_held ON schedules (held_ms) WHERE held_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned_by_time ON schedules (namespace, pruned_before_ms) WHERE {HAS_PRUNED_HISTORY}",
@@ -536,10 +542,9 @@ _INDEXES: Final = (
         f" WHERE {IS_SCHEDULE} OR {IS_NAMESPACE_RULE} OR {IS_GLOBAL_RULE}"
     ),
     f"CREATE INDEX schedules_planned ON schedules ({WORK_SCOPE}) WHERE {PLANNED}",
-    f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {TARGET_ENDPOINT} IS NOT NULL",
+    f"CREATE INDEX schedules_by_endpoint ON schedules (namespace, {TARGET_ENDPOINT}, listens) WHERE {WILL_SEND}",
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
     f"CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE {NOT_JOB}",
-    f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {NOT_JOB} AND {TARGET_ENDPOINT} IS NOT NULL",
     f"CREATE INDEX schedules_required ON schedules (listens, namespace, name) WHERE {IS_REQUIRED}",
     f"CREATE INDEX schedules_by_once ON schedules (namespace, {ONCE_ID}, deleted_ms) WHERE {HAS_ONCE}",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
@@ -570,8 +575,8 @@ _INDEXES: Final = (
     "CREATE INDEX removed_jobs_by_time ON removed_jobs (keys_before_ms)",
     "CREATE INDEX used_ids_by_age ON used_ids (namespace, removed_ms)",
     "CREATE INDEX job_deadlines_of_task ON job_deadlines (namespace, task, is_repeat, late_ms)",
-    f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
-    f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
+    # The last two columns make it a covering index.
+    f"CREATE INDEX attempts_in_pool ON attempts (authority, exempt, ended_ms, released) WHERE {HOLDING}",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     f"CREATE INDEX attempts_lost ON attempts (IFNULL(ended_ms, claimed_ms)) WHERE {LOST_ATTEMPT}",
     f"CREATE INDEX attempts_that_killed ON attempts (run_id, n) WHERE {KILLED_PROCESSES}",

@@ -9,16 +9,22 @@ from typing import Final
 from fencepost.runner.checkpoint.tables import schema
 
 RETIRED_INDEXES: Final = (
+    "attempts_exempt",
+    "attempts_holding",
     "payments_of_set",
     "runs_abandoned",
     "runs_beside",
     "runs_failed",
+    "runs_of_busy_schedules",
     "runs_of_job_task",
     "runs_of_target",
     "runs_waiting",
     "schedules_by_target",
     "schedules_listed",
     "schedules_of_target",
+    "schedules_paused",
+    "schedules_sending",
+    "schedules_to_endpoint",
 )
 """Released indexes that no query needs. Never reuse these names.
 

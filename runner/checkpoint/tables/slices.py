@@ -21,8 +21,8 @@ SLICE_ROWS: Final = 250
 """For queries that take a few seeks for each row."""
 INDEX_SLICE_ROWS: Final = 1_000
 """For queries that only test or count the entries of an index."""
-_LAST: Final = "\U0010ffff"
-"""Sorts after every name."""
+AFTER_ALL: Final = "\U0010ffff"
+"""Sorts after every name and ID."""
 
 
 def advance(search: Sliced[T], db: sqlite3.Connection | None) -> tuple[T] | None:
@@ -86,10 +86,10 @@ class NameScan:
         self._source += " AND (namespace, name) <= (:last_namespace, :last_name)"
         self._rows = rows
         if namespaces is None:
-            self._spans = [(after, (_LAST, _LAST))]
+            self._spans = [(after, (AFTER_ALL, AFTER_ALL))]
         else:
             remaining = sorted((each for each in namespaces if each >= after[0]), reverse=True)
-            self._spans = [(max(after, (each, "")), (each, _LAST)) for each in remaining]
+            self._spans = [(max(after, (each, "")), (each, AFTER_ALL)) for each in remaining]
 
     @property
     def is_done(self) -> bool:

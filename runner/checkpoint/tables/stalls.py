@@ -10,7 +10,7 @@ from fencepost.models.schedules import StallKind
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
-from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, NOT_DELIVERY
+from fencepost.runner.checkpoint.tables.schema import DISPLACES, IS_SCHEDULE, NOT_DELIVERY
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.schedule_spec import LATENESS_MS, FullName
@@ -29,6 +29,9 @@ _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND apart 
 _IS_OLD_OR_STARTED: Final = f"""
     (state = 'Pending' AND run_id < :old_id AND (beside = 0 OR {NOT_DELIVERY}))
     OR (apart = 0 AND EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND attempts.ended_ms IS NULL))"""
+_MAY_BE_SUSPECT: Final = f"""COUNT(*) > 1
+    OR EXISTS (SELECT 1 FROM schedules INDEXED BY schedules_displacing WHERE {DISPLACES} AND schedule_id = runs.schedule_id)
+    OR EXISTS (SELECT 1 {_SKIPPED} AND schedule_id = runs.schedule_id AND last_ms >= runs.created_ms)"""
 # Without the `+` before `apart`, SQLite would sort the runs.
 _SUSPECTS: Final = f"""
     SELECT namespace, name, schedule_id FROM json_each(:ids) CROSS JOIN schedules ON schedule_id = value
@@ -81,7 +84,7 @@ def scan_suspects(
     """
     old_ms = max(0, now_ms - LATENESS_MS)
     values = {"old_id": f"{old_ms >> 16:08x}-{old_ms & 0xFFFF:04x}~"}
-    parts = yield from (busy or BusyScan()).select(_SUSPECTS, values, namespaces)
+    parts = yield from (busy or BusyScan()).select(_MAY_BE_SUSPECT, _SUSPECTS, values, namespaces)
     return (yield from slices.merge(parts))
 
 

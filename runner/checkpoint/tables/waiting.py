@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_sch
 from fencepost.runner.checkpoint.tables.schema import (
     CONCURRENT,
     JOB_NEED,
+    KEEPS_SCHEDULE_BUSY,
     NOT_DELIVERY,
     NOT_HELD,
     NOT_JOB,
@@ -96,7 +97,10 @@ _LAST_ENDED: Final = (
 _FAILED_ON: Final = (
     f"(SELECT IIF(MAX(n) AND SUM(reason = '{NOT_STARTED}') = {FAILED_STARTS}, worker, NULL) FROM ({_LAST_ENDED}))"
 )
-_HAS_TURN: Final = f"""EXISTS (
+# A schedule's only unfinished run has the overlap slot, which spares reading the schedule's large row.
+_IS_ALONE: Final = f"""NOT EXISTS (SELECT 1 FROM runs AS other INDEXED BY open_runs_of_schedules
+    WHERE {KEEPS_SCHEDULE_BUSY} AND other.schedule_id = runs.schedule_id AND other.run_id != runs.run_id)"""
+_HAS_TURN: Final = f"""(apart = 0 AND {_IS_ALONE}) OR EXISTS (
     SELECT 1 FROM schedules WHERE schedules.schedule_id = runs.schedule_id AND slot_run_id = runs.run_id
     AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = runs.schedule_id AND {CONCURRENT}) < beside_limit)"""
 _ENDPOINT_IS_WELL: Final = """EXISTS (

@@ -16,6 +16,7 @@ from fencepost.models.late import LateGroupForm
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import alerts, queries, required_chains, slices
+from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
@@ -27,6 +28,7 @@ from fencepost.runner.management.forms.explain import frozen_waiting_reason, wai
 
 MAX_GROUPS: Final = 100
 GROUPS_PER_SLICE: Final = 5
+SLICES_PER_PART: Final = 2
 _NEEDS_ATTESTATION: Final = "a report or an attestation; see `fencepost unknown`"
 _WAITS_FOR: Final = {
     RunState.ACTIVE: "its attempt, which is still running",
@@ -35,28 +37,25 @@ _WAITS_FOR: Final = {
 }
 
 
-def scan_possibly_late_work(
-    management: Management, namespaces: Collection[str] | None, now_ms: int
-) -> Sliced[list[late_search.PossiblyLateWork]]:
-    """Return the work that may be late; none while the clocks are in doubt."""
-    is_clock_in_doubt = management.owner.is_owner and management.owner.clock_state() != "ok"
-    if is_clock_in_doubt:
+def scan_late(management: Management, namespaces: Collection[str] | None, now_ms: int) -> Sliced[list[LateGroupForm]]:
+    """Describe the late schedules by name, and then the tasks; none while the clocks are in doubt.
+
+    The search stops once it has more than `MAX_GROUPS`, because every schedule can be late at once.
+    """
+    if management.owner.is_owner and management.owner.clock_state() != "ok":
         return []
-    return (yield from late_search.scan_possibly_late_work(namespaces, now_ms, management.freeze_deadlines))
-
-
-def scan_late(
-    management: Management, suspects: Iterable[late_search.PossiblyLateWork], now_ms: int
-) -> Sliced[list[LateGroupForm]]:
-    """Describe the first groups of late work among the suspects, and one more if there is one."""
     found: list[LateGroupForm] = []
-    for batch in slices.batches(suspects, GROUPS_PER_SLICE):
-        db = yield
-        fleet = management.owner.fleet(queries.drained_workers(db))
-        found += late_forms(db, batch, now_ms, fleet.diagnose)
-        if len(found) > MAX_GROUPS:
-            break
-    return found
+    busy, seen = BusyScan(SLICES_PER_PART), set[late_search.PossiblyLateWork]()
+    while not busy.is_done and len(found) <= MAX_GROUPS:
+        suspects = yield from late_search.scan_possibly_late_work(namespaces, now_ms, management.freeze_deadlines, busy)
+        for batch in slices.batches((each for each in suspects if each not in seen), GROUPS_PER_SLICE):
+            db = yield
+            fleet = management.owner.fleet(queries.drained_workers(db))
+            found += late_forms(db, batch, now_ms, fleet.diagnose)
+            seen.update(batch)
+            if len(found) > MAX_GROUPS:
+                break
+    return sorted(found, key=lambda each: (each.schedule_id is None, each.namespace, each.name))
 
 
 def with_late(form: StatusForm, groups: list[LateGroupForm]) -> StatusForm:

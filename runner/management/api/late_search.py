@@ -32,7 +32,7 @@ from fencepost.runner.checkpoint.tables import (
 from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms
-from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, KEEPS_SCHEDULE_BUSY
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.forms import due_times
@@ -64,15 +64,14 @@ def _early_runs(schedule_id: str, due_ms: str) -> str:
     return f"SELECT run_id FROM ({first}) WHERE triggered_ms <= {due_ms} AND scheduled_for_ms > {due_ms}"
 
 
-def _has_old_run(schedule_id: str, due_ms: str) -> str:
-    by_id = f"SELECT 1 {_OPEN} AND schedule_id = {schedule_id} AND run_id < {_id_bound(due_ms)}"
-    return f"(EXISTS ({by_id}) OR EXISTS ({_early_runs(schedule_id, due_ms)}))"
-
-
-_CHAINS: Final = chains_through(_has_old_run("value", ":now - :shortest"))
+_MAY_HAVE_OLD_RUN: Final = f"MIN(run_id) < {_id_bound(':now - :shortest')} OR MIN(triggered_ms) <= :now - :shortest"
+_OLD_RUNS_OF_LINK: Final = (
+    f"SELECT 1 FROM runs INDEXED BY open_runs_of_schedules WHERE {KEEPS_SCHEDULE_BUSY}"
+    f" AND schedule_id = link_id AND run_id < {_id_bound(':now - within_ms')}"
+)
 _SUSPECTS: Final = (
-    f"{_CHAINS} SELECT DISTINCT namespace, name, required_id"
-    f" FROM chains WHERE {_has_old_run('link_id', ':now - within_ms')}"
+    f"{chains_through()} SELECT DISTINCT namespace, name, required_id FROM chains"
+    f" WHERE EXISTS ({_OLD_RUNS_OF_LINK}) OR EXISTS ({_early_runs('link_id', ':now - within_ms')})"
 )
 _OPEN_STATES: Final = ("Pending", "Active", "Cancelling", "Unknown")
 _IS_OLD: Final = f"state = :state AND run_id < {_id_bound(':due')}"
@@ -149,7 +148,7 @@ def scan_possibly_late_work(
     busy = busy or BusyScan()
     db = yield
     values = {"now": now_ms, "shortest": shortest_limit_ms(db)}
-    with_old_runs = yield from busy.select(_SUSPECTS, values, namespaces)
+    with_old_runs = yield from busy.select(_MAY_HAVE_OLD_RUN, _SUSPECTS, values, namespaces)
     held_back = (yield from freeze.suspects(namespaces, now_ms)) if busy.is_done else []
     schedules = yield from slices.merge(with_old_runs + held_back)
     found: list[PossiblyLateWork] = []

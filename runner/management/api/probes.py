@@ -104,11 +104,10 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     namespaces = principal.namespaces
     management.failures.get(db, management.clock.wall_ms(), management.clock.mono_s())  # if it is slow, it is reused
     # The long searches go first, so that the descriptions are as recent as possible.
-    maybe_late = yield from late_work.scan_possibly_late_work(management, namespaces, now_ms)
     maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
     killed_processes = yield from scan_killed_processes(namespaces)
     paused = yield from schedule_problems.scan_paused(namespaces, now_ms, MAX_LISTED + 1)
-    late = yield from late_work.scan_late(management, maybe_late, now_ms)
+    late = yield from late_work.scan_late(management, namespaces, now_ms)
     troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
     form = yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late, killed_processes))
     return (yield from scan_errors(form, principal))

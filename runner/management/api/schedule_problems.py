@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.tables import (
     slices,
     stalls,
 )
-from fencepost.runner.checkpoint.tables.schema import FACT_NAME, IS_REQUIRED, PAUSED
+from fencepost.runner.checkpoint.tables.schema import FACT_NAME, IS_REQUIRED
 from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -51,9 +51,8 @@ _LAST_UNDATED_PAUSE: Final = (
     " ORDER BY revision DESC LIMIT 1"
 )
 """Cluster version 1 stored no `paused_ms`, but no such pause is later than the last one that it audited."""
-_PAUSED_BY_NAME: Final = f"schedules_paused WHERE {PAUSED}"
 _PAUSE_COLUMNS: Final = "namespace, name, schedule_id, paused_ms, well_ms IS NOT NULL"
-_PAUSED_BY: Final = f"COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= :at"
+_PAUSED_BY: Final = f"resume_ms IS NULL AND COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= :at"
 _RUNS: Final = f"FROM runs WHERE schedule_id = :id AND run_id < {BEFORE_NOW} AND state ="
 _LAST_SUCCESS: Final = (
     f"SELECT run_id, ended_ms, IFNULL(scheduled_for_ms, triggered_ms) {_RUNS} 'Succeeded' ORDER BY run_id DESC LIMIT 1"
@@ -126,7 +125,7 @@ def scan_paused(namespaces: Collection[str] | None, now_ms: int, limit: int = sy
     Those that have `expect` or stop required work go first. Both kinds are ordered by name.
     """
     overdue, others = list[PausedForm](), list[PausedForm]()
-    scan = NameScan(_PAUSED_BY_NAME, namespaces)
+    scan = NameScan(schedule_lists.DISABLED_BY_NAME, namespaces)
     while not scan.is_done and len(overdue) < limit:
         db = yield
         rows = scan.select(db, _PAUSE_COLUMNS, _PAUSED_BY, {"at": now_ms - LONG_PAUSE_MS})

@@ -10,11 +10,12 @@ from fencepost.runner.checkpoint.apply.jobs import OUTCOME_UNKNOWN
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun
-from fencepost.runner.checkpoint.ops.schedule_ops import Delete
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.schedule_spec import At
-from fencepost.worker.protocol import TaskTarget
-from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint
+from tests.support.costs import counting
 from tests.support.jobs import CHARGE, submission, submit
 
 BATCH_KEY = "00000000-03e8-7000-8000-000000000001"  # dated 1,000 ms
@@ -202,3 +203,15 @@ def test_a_command_of_reruns_reads_its_runs_once_and_keeps_them_for_their_claims
     driver.send(*(Rerun(driver.operation(), each, succeeded=False) for each in run_ids))
     assert [driver.machine.run(driver.db, each).state.value for each in run_ids] == ["Pending"] * 5
     assert sum(each.startswith("SELECT runs.run_id") for each in statements) == 1
+
+
+def test_deleting_an_endpoint_does_not_pass_over_its_finished_jobs():
+    def steps_beside(count):
+        driver = webhook_checkpoint(spec())
+        for n in range(count):
+            driver.cancel(submit(driver, str(n), call=None, webhook=WebhookTarget("ledger")).detail["run_id"])
+        with counting(driver.db) as cost:
+            assert driver.do(DeleteEndpoint(driver.operation(), "demo", "ledger")).kind == "done"
+        return cost.steps
+
+    assert steps_beside(50) < steps_beside(2) + 48  # a scan takes several steps per row

@@ -11,7 +11,15 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
-from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, schema_upgrade, slot_queue
+from fencepost.runner.checkpoint.tables import (
+    queries,
+    schedule_lists,
+    schema,
+    schema_upgrade,
+    slices,
+    slot_queue,
+    stalls,
+)
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
@@ -102,7 +110,7 @@ def test_owner_turn_queries_use_indexes(namespaces: frozenset[str] | None) -> No
     assert any("WITH RECURSIVE" in statement for statement in found), "the turn must look for claimable runs"
     for statement, plan in found.items():
         # A partial index of what is open is as long as that.
-        by_partial_index = {f"SCAN attempts USING INDEX {name}" for name in ("attempts_open", "attempts_holding")}
+        by_partial_index = {f"SCAN attempts USING INDEX {name}" for name in ("attempts_open", "attempts_in_pool")}
         assert set(scans(plan)) <= by_partial_index, (statement, plan)
 
 
@@ -164,6 +172,15 @@ def test_dependency_queries_use_indexes() -> None:
     ):
         assert index in plan
         assert "SCAN" not in plan
+
+
+def test_searches_that_pass_over_every_unfinished_run_or_attempt_read_only_an_index() -> None:
+    driver = owned_checkpoint()
+    driver.admitted()
+    (of_pool,) = plans(driver, lambda: queries.pool(driver.db, "default")).values()
+    assert "COVERING INDEX attempts_in_pool" in of_pool
+    of_busy = plans(driver, lambda: slices.complete(driver.db, stalls.scan_suspects(None, 0)))
+    assert [plan.count("COVERING INDEX open_runs_of_schedules") for plan in of_busy.values()] == [1, 1]
 
 
 def test_tallies_match_row_counts() -> None:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from fencepost.runner.checkpoint.tables import slices, stalls
+from fencepost.runner.checkpoint.tables import busy_schedules, slices, stalls
 from fencepost.runner.ids import format_timestamp
 from tests.support.incident import NOW_MS
 from tests.support.shop import Shop
@@ -23,7 +23,18 @@ def backfilled(hours):
     return shop.owner
 
 
-def test_the_search_for_stalls_does_not_grow_with_the_queues():
+@pytest.mark.parametrize("schedules", [1, 2, 250])
+def test_the_search_for_stalls_misses_no_queue_wherever_a_slice_ends(monkeypatch, schedules):
+    db = backfilled(2).db
+    monkeypatch.setattr(busy_schedules, "SLICE_ROWS", schedules)
+    for runs in range(1, 12):
+        monkeypatch.setattr(busy_schedules, "INDEX_SLICE_ROWS", runs)
+        assert list(slices.complete(db, stalls.scan_suspects(None, NOW_MS))) == NAMES
+
+
+def test_the_search_for_stalls_passes_over_at_most_one_slice_of_a_queue(monkeypatch):
+    monkeypatch.setattr(busy_schedules, "INDEX_SLICE_ROWS", 3)
+
     def steps(hours):
         db, counted = backfilled(hours).db, []
         db.set_progress_handler(lambda: counted.append(1), 1)

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs, TrackJobs
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.checkpoint.tables import job_deadlines, queries, slices
+from fencepost.runner.checkpoint.tables import busy_schedules, job_deadlines, queries, slices
 from fencepost.runner.management.api import late_search
 from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
 from tests.support.item_commands import command_of
@@ -191,6 +191,7 @@ def steps_of_a_check(site):
 
 async def test_the_cost_grows_neither_with_late_work_nor_with_other_work(monkeypatch):
     monkeypatch.setattr(job_deadlines, "MAX_COUNTED", 25)
+    monkeypatch.setattr(busy_schedules, "INDEX_SLICE_ROWS", 25)
     queue = {"overlap": "queue_all", "catch_up": {"window": "10d"}}
     site = await site_with(schedule(**queue, required_within="1m"), schedule("other", required=False, **queue))
     costs = []

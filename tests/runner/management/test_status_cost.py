@@ -1,7 +1,8 @@
-"""The status, the metrics and the console's first page cost the same at any number of healthy schedules."""
+"""The status, the metrics and the console's first page cost nothing for a healthy schedule, and little for a busy one."""
 
+from fencepost.runner.management.api.late import MAX_GROUPS
 from tests.support.console import console
-from tests.support.large_site import large_site
+from tests.support.large_site import DUE_MINUTE, large_site
 from tests.support.required import DAY_MS
 from tests.support.step_meter import metering
 
@@ -38,3 +39,24 @@ async def test_healthy_schedules_cost_nothing():
     for small, large in zip(few, many, strict=True):
         assert large.sql_steps < small.sql_steps + 2_000, str(large)  # one step for each further schedule
         assert large.calendar_searches == small.calendar_searches
+
+
+async def steps_of_status_in_a_burst(busy):
+    """Return the SQLite steps of a status while that many runs are Pending: first in time, and then late."""
+    site, steps = await large_site(late=busy), []
+    for waited_ms, listed in ((DAY_MS - 1, 0), (DAY_MS, MAX_GROUPS)):
+        site.clock.now_ms = site.at_ms(DUE_MINUTE) + waited_ms
+        with metering(site) as meter:
+            status = await site.get("/v1/status")
+        names = [each["name"] for each in status["late"]]
+        assert (len(names), names) == (listed, sorted(set(names)))
+        assert ("late" in status["truncated"]) == bool(listed)
+        steps.append(meter.total.sql_steps)
+    return steps
+
+
+async def test_a_burst_costs_the_status_only_a_pass_over_one_index():
+    few, many = await steps_of_status_in_a_burst(600), await steps_of_status_in_a_burst(1_600)
+    in_time, late = ((large - small) / 1_000 for small, large in zip(few, many, strict=True))
+    assert in_time < 100, "the searches for stalls and for late work"
+    assert late < 60, "the search for late work stops once the list is full"
