@@ -4,7 +4,7 @@ In a burst, every schedule is busy. A search therefore first rules out what it c
 fraction of the cost of reading each schedule's row.
 """
 
-
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import json
 import sqlite3
@@ -15,10 +15,10 @@ from typing import Final
 from fencepost.runner.checkpoint.tables.schema import KEEPS_SCHEDULE_BUSY
 from fencepost.runner.checkpoint.tables.slices import AFTER_ALL, INDEX_SLICE_ROWS, SLICE_ROWS, Sliced
 
-_NEXT_RUNS: Final = (
-    f"FROM runs INDEXED BY open_runs_of_schedules WHERE {KEEPS_SCHEDULE_BUSY} AND runs.schedule_id > :after"
-)
-_LAST_OF_SLICE: Final = f"SELECT schedule_id {_NEXT_RUNS} ORDER BY schedule_id LIMIT 1 OFFSET :offset"
+IN_SLICE: Final = "schedule_id > :after AND schedule_id < :last"
+"""SQL for `may_match`: the row is of a schedule in the range that the slice tests."""
+_RUNS: Final = f"SELECT schedule_id FROM runs INDEXED BY open_runs_of_schedules WHERE {KEEPS_SCHEDULE_BUSY}"
+_LAST_OF_SLICE: Final = f"{_RUNS} AND schedule_id > :after ORDER BY schedule_id LIMIT 1 OFFSET :offset"
 
 
 class BusyScan:
@@ -53,10 +53,7 @@ class BusyScan:
 
     def _next_ids(self, db: sqlite3.Connection, may_match: str, values: Mapping[str, object]) -> list[str]:
         last = db.execute(_LAST_OF_SLICE, {"after": self._after, "offset": INDEX_SLICE_ROWS}).fetchone()
-        query = (
-            f"SELECT schedule_id {_NEXT_RUNS} AND runs.schedule_id < :last"
-            f" GROUP BY schedule_id HAVING {may_match} ORDER BY schedule_id LIMIT {SLICE_ROWS}"
-        )
+        query = f"{_RUNS} AND {IN_SLICE} GROUP BY schedule_id HAVING {may_match} ORDER BY 1 LIMIT {SLICE_ROWS}"
         bounds = {"after": self._after, "last": AFTER_ALL if last is None else last[0]}
         ids = [schedule_id for (schedule_id,) in db.execute(query, {**values, **bounds})]
         is_full = len(ids) == SLICE_ROWS

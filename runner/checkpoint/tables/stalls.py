@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from fencepost.models.schedules import StallKind
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import slices
-from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
+from fencepost.runner.checkpoint.tables.busy_schedules import IN_SLICE, BusyScan
 from fencepost.runner.checkpoint.tables.schema import DISPLACES, IS_SCHEDULE, NOT_DELIVERY
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -29,9 +29,12 @@ _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND apart 
 _IS_OLD_OR_STARTED: Final = f"""
     (state = 'Pending' AND run_id < :old_id AND (beside = 0 OR {NOT_DELIVERY}))
     OR (apart = 0 AND EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND attempts.ended_ms IS NULL))"""
+_DISPLACING: Final = f"SELECT 1 FROM schedules INDEXED BY schedules_displacing WHERE {DISPLACES}"
+# SQLite tests a whole slice only once, which usually spares the seek for each of its schedules.
 _MAY_BE_SUSPECT: Final = f"""COUNT(*) > 1
-    OR EXISTS (SELECT 1 FROM schedules INDEXED BY schedules_displacing WHERE {DISPLACES} AND schedule_id = runs.schedule_id)
-    OR EXISTS (SELECT 1 {_SKIPPED} AND schedule_id = runs.schedule_id AND last_ms >= runs.created_ms)"""
+    OR (EXISTS ({_DISPLACING} AND {IN_SLICE}) AND EXISTS ({_DISPLACING} AND schedule_id = runs.schedule_id))
+    OR (EXISTS (SELECT 1 FROM skips WHERE {IN_SLICE})
+        AND EXISTS (SELECT 1 {_SKIPPED} AND schedule_id = runs.schedule_id AND last_ms >= runs.created_ms))"""
 # Without the `+` before `apart`, SQLite would sort the runs.
 _SUSPECTS: Final = f"""
     SELECT namespace, name, schedule_id FROM json_each(:ids) CROSS JOIN schedules ON schedule_id = value

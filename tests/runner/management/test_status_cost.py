@@ -58,5 +58,5 @@ async def steps_of_status_in_a_burst(busy):
 async def test_a_burst_costs_the_status_only_a_pass_over_one_index():
     few, many = await steps_of_status_in_a_burst(600), await steps_of_status_in_a_burst(1_600)
     in_time, late = ((large - small) / 1_000 for small, large in zip(few, many, strict=True))
-    assert in_time < 100, "the searches for stalls and for late work"
-    assert late < 60, "the search for late work stops once the list is full"
+    assert in_time < 90, "the searches for stalls and for late work"
+    assert late < 50, "the search for late work stops once the list is full"
