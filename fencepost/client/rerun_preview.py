@@ -38,11 +38,12 @@ class Group(NamedTuple):
 
 def count_errors(matches: Sequence[MatchForm]) -> list[Group]:
     """Group the matches by how they failed, largest first. Those that need different overrides stay apart."""
-    groups = [Group(_describe_errors(alike), alike) for alike in group_by(matches, _kind_of)]
+    groups = [Group(_describe_errors(alike), alike) for alike in group_by(matches, kind_of)]
     return sorted(groups, key=lambda group: len(group.matches), reverse=True)
 
 
-def _kind_of(match: MatchForm) -> Hashable:
+def kind_of(match: MatchForm) -> Hashable:
+    """Return what the matches of one group share."""
     assert match.run is not None, "a rerun or resolution matches only runs"
     failure = match.group or match.run.run_id  # an owner of 0.11.0 names no group, and truncates errors
     return failure, match.refusal is None, needed_overrides(match), bool(match.cancelled)

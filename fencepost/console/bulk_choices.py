@@ -3,26 +3,29 @@
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from hashlib import sha256
+from math import ceil
 from typing import Final, NamedTuple
 
 from fencepost.client.chain_rules import doubted_dependants
 from fencepost.client.grouping import group_by
-from fencepost.client.rerun_preview import Group, count_cautions, count_errors, needed_overrides
+from fencepost.client.rerun_preview import Group, count_cautions, count_errors, error_of, kind_of, needed_overrides
 from fencepost.models.bulk import BulkAction, MatchForm
 
 OVERRIDES: Final = ("may_have_run", "permanent")
 HAS_CHOSEN: Final = "has_chosen"
-"""The query parameter of a preview whose errors the person has ticked. A browser sends no unticked checkbox."""
+"""The query parameter of a preview whose errors the person has ticked."""
+GROUPS_PER_PAGE: Final = 20
 _ERROR_PREFIX: Final = "error_"
 _NOT_PREVIEWED: Final = "The preview does not include the choices that you ticked."
 
 
 class ErrorChoice(NamedTuple):
-    """The matches with one error. `name` is that of their checkbox; None if there is nothing to choose."""
+    """The matches with one error, or one run of an opened group. `name` is also that of its checkbox."""
 
     group: Group
-    name: str | None = None
+    name: str
     is_ticked: bool = True
+    has_checkbox: bool = True
 
     @property
     def overrides(self) -> tuple[str, ...]:
@@ -39,24 +42,84 @@ class ErrorChoice(NamedTuple):
         return _doubted_by(self.group.matches)
 
 
-def offer_errors(action: BulkAction, matches: Sequence[MatchForm], query: Mapping[str, str]) -> Iterator[ErrorChoice]:
-    """Group the matches by error. A group has a checkbox unless it is the only one, and a tick would state nothing more."""
-    # The one run that another may already have paid needs its own choice, and comes first.
-    citing = [each for each in matches if _cites_other_run(each)]
-    others = [each for each in matches if not _cites_other_run(each)]
-    kinds = [*group_by(citing, lambda each: bool(_doubted_by([each]))), others]
-    groups = [group for alike in kinds for group in count_errors(alike)]
-    eligible = sum(map(_is_eligible, groups))
-    for group in groups:
-        name = _checkbox_name(group)
-        if not _is_eligible(group):
-            yield ErrorChoice(group)
-        elif HAS_CHOSEN in query:
-            yield ErrorChoice(group, name, is_ticked=name in query)
-        elif eligible == 1 and not needed_overrides(group.matches[0]) and not _doubted_by(group.matches):
-            yield ErrorChoice(group)
-        else:
-            yield ErrorChoice(group, name, is_ticked=not _needs_decision(action, group))
+class Page(NamedTuple):
+    """The choices that the dialog shows. `number` starts at 1."""
+
+    number: int
+    pages: int
+    choices: Sequence[ErrorChoice]
+
+
+class Choices:
+    """What the person has ticked and opened, as the query of a preview carries it from one tick or page to the next.
+
+    The query names only what differs from a default, so that it stays short however many groups there are. It has the
+    name of each ticked checkbox, `unticked` and `opened` with further names, and `page`.
+    """
+
+    def __init__(self, query: Mapping[str, str]) -> None:
+        self._query = query
+        self._ticked = {name for name in query if name.startswith(_ERROR_PREFIX)}
+        self._unticked = set(query.get("unticked", "").split())
+        self._opened = query.get("opened", "").split()
+        self._defaults: dict[str, bool] = {}
+
+    def offer(self, action: BulkAction, matches: Sequence[MatchForm]) -> Iterator[ErrorChoice]:
+        """Group the matches by error. A group has a checkbox unless it is the only one, and a tick would state nothing more."""
+        # The one run that another may already have paid needs its own choice, and comes first.
+        citing = [each for each in matches if _cites_other_run(each)]
+        others = [each for each in matches if not _cites_other_run(each)]
+        kinds = [*group_by(citing, lambda each: bool(_doubted_by([each]))), others]
+        groups = [group for alike in kinds for group in count_errors(alike)]
+        is_alone = sum(map(_is_eligible, groups)) == 1
+        for group in groups:
+            name = _checkbox_name(group)
+            is_plain = is_alone and not needed_overrides(group.matches[0]) and not _doubted_by(group.matches)
+            if is_plain and HAS_CHOSEN not in self._query:  # a group that the others leave alone later is not ticked
+                self._ticked.add(name)
+            if not _is_eligible(group):
+                choice = ErrorChoice(group, name, has_checkbox=False)
+            else:
+                choice = self._choose(group, name, default=not _needs_decision(action, group))
+                choice = choice._replace(has_checkbox=not (is_plain and choice.is_ticked))
+            yield from self._open(choice) if name in self._opened else [choice]
+
+    def select_page(self, choices: Sequence[ErrorChoice]) -> Page:
+        count = max(1, ceil(len(choices) / GROUPS_PER_PAGE))
+        try:
+            number = min(max(int(self._query.get("page", "1")), 1), count)
+        except ValueError:
+            number = 1
+        return Page(number, count, choices[(number - 1) * GROUPS_PER_PAGE :][:GROUPS_PER_PAGE])
+
+    def next_query(self, page: Page) -> dict[str, str]:
+        """Return the query to which the browser adds the ticked checkboxes of a page. It sends no unticked one."""
+        shown = {each.name for each in page.choices if each.has_checkbox}
+        query = {HAS_CHOSEN: "true", "page": str(page.number), "opened": " ".join(self._opened)}
+        unticked = []
+        for name, default in self._defaults.items():
+            is_ticked = name not in shown and self._is_ticked(name)
+            if default and not is_ticked:
+                unticked.append(name)
+            elif is_ticked and not default:
+                query[name] = "true"
+        return query | {"unticked": " ".join(unticked)}
+
+    def _open(self, parent: ErrorChoice) -> Iterator[ErrorChoice]:
+        """Yield a choice for each run of a group, which at first is that of the group."""
+        for match, run in zip(parent.group.matches, parent.group.runs, strict=True):
+            group, name = Group(error_of(match), [match]), _name_of([parent.name, run.run_id])
+            if _is_eligible(group):
+                yield self._choose(group, name, default=parent.is_ticked)
+            else:
+                yield ErrorChoice(group, name, has_checkbox=False)
+
+    def _choose(self, group: Group, name: str, *, default: bool) -> ErrorChoice:
+        self._defaults[name] = default
+        return ErrorChoice(group, name, is_ticked=self._is_ticked(name))
+
+    def _is_ticked(self, name: str) -> bool:
+        return name in self._ticked or (self._defaults[name] and name not in self._unticked)
 
 
 def _cites_other_run(match: MatchForm) -> bool:
@@ -78,11 +141,13 @@ def _needs_decision(action: BulkAction, group: Group) -> bool:
 
 
 def _checkbox_name(group: Group) -> str:
-    """Name a group by its messages. If a later preview groups them differently, no tick passes to another error."""
+    """Name a group by all that sets it apart. If a later preview groups differently, no tick passes to another error."""
     first = group.matches[0]
-    kind = [needed_overrides(first), _cites_other_run(first), bool(first.cancelled)]
-    content = json.dumps([*kind, sorted(_doubted_by(group.matches)), sorted(group.errors)])
-    return _ERROR_PREFIX + sha256(content.encode()).hexdigest()[:16]
+    return _name_of([kind_of(first), _cites_other_run(first), sorted(_doubted_by(group.matches))])
+
+
+def _name_of(content: object) -> str:
+    return _ERROR_PREFIX + sha256(json.dumps(content).encode()).hexdigest()[:16]
 
 
 def check_confirmation(form: Mapping[str, str]) -> str | None:

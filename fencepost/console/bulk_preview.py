@@ -13,7 +13,7 @@ from fencepost.client.chain_rules import may_repeat_occurrence
 from fencepost.client.records import schedule_of
 from fencepost.client.rerun_preview import Group, needed_overrides
 from fencepost.console.bulk import AWAITS_UPSTREAM, NOT_PREVIEWED, dependants_data, selection_of
-from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, ErrorChoice, offer_errors
+from fencepost.console.bulk_choices import HAS_CHOSEN, OVERRIDES, Choices, ErrorChoice, Page
 from fencepost.console.cautions import cited_parameters, describe_cancellers
 from fencepost.console.chains import find_awaiting_upstream, find_twins
 from fencepost.console.context import PageContext
@@ -137,34 +137,47 @@ async def _preview_choices(
     action: BulkAction, found: MatchesForm, query: dict[str, str], ctx: PageContext
 ) -> dict[str, object]:
     """Return the values of a dialog that includes `bulk_choices.html`."""
-    errors = list(offer_errors(action, [*found.matches, *found.unselected], ctx.params))
+    choices = Choices(ctx.params)
+    errors = list(choices.offer(action, [*found.matches, *found.unselected]))
     overrides = {name: "true" for each in errors if each.is_ticked for name in each.overrides}
     if overrides:  # the voters decide what they would accept with these
         overridden = await _list_matches(action, ctx, {"as_of": found.as_of, **overrides})
         errors = list(_with_overrides(errors, overridden.matches))
-    has_error_choice = any(each.name for each in errors)
     ticked = (match for each in errors if each.is_ticked for match in each.group.matches)
     run_ids = sorted(each.run.run_id for each in ticked if each.run is not None and each.refusal is None)
     is_complete = found.next is None and len(run_ids) <= MAX_PREVIEWED
     # A choice applies only to the runs that the person has seen counted.
     is_chosen = HAS_CHOSEN in ctx.params or not all(each.is_ticked for each in errors)
     is_chosen |= any(each.refusal in _WITHHELD for each in found.matches)
-    previewed_errors = " ".join(each.name for each in errors if each.name and each.is_ticked)
-    fields = query | overrides | {"previewed_errors": previewed_errors}
+    fields = query | overrides
     if is_chosen or is_complete:
         run_ids = run_ids[:MAX_PREVIEWED]
         fields["previewed"] = " ".join(run_ids)
     errors = list(_leave_out_others(errors, set(run_ids)))
     matches = [match for each in errors for match in each.group.matches]
+    page = choices.select_page(errors)
+    fields["previewed_errors"] = " ".join(each.name for each in page.choices if each.has_checkbox and each.is_ticked)
+    return {
+        **_preview_changes(matches, fields, has_more=found.next is not None and not is_chosen),
+        **await _load_page(page, ctx),
+        "has_override": bool(overrides),
+        "has_error_choice": any(each.has_checkbox for each in errors),
+        "is_cut_off": is_chosen and not is_complete,
+        "preview_query": query | choices.next_query(page),
+    }
+
+
+async def _load_page(page: Page, ctx: PageContext) -> dict[str, object]:
+    """Read what the groups of a page show besides their matches. Two groups can differ only in their tracebacks."""
+    matches = [match for each in page.choices for match in each.group.matches]
     cancelled_ids = [each.run.run_id for each in matches if each.run and each.cancelled]
-    return _preview_changes(matches, fields, has_more=found.next is not None and not is_chosen) | {
-        "errors": errors,
+    examples = await asyncio.gather(*(ctx.fetch(api.run(each.group.runs[0].run_id)) for each in page.choices))
+    return {
+        "page": page,
+        "count_on_page": sum(each.refusal is None for each in matches),
+        "examples": {each.value.run_id: each.value for each in examples if each.value},
         "parameters": await cited_parameters((reason for each in matches for reason in each.reasons or ()), ctx.fetch),
         "cancellers": await describe_cancellers(cancelled_ids, ctx.fetch),
-        "has_override": bool(overrides),
-        "has_error_choice": has_error_choice,
-        "is_cut_off": is_chosen and not is_complete,
-        "preview_query": query | ({HAS_CHOSEN: "true"} if has_error_choice else {}),
     }
 
 

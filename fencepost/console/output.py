@@ -23,7 +23,8 @@ END: Final = 10**15 - 1
 """Beyond the end of any output."""
 MAX_FAILURE_LINES: Final = 10
 """Each costs a request."""
-FINISHED_REFRESH_S: Final = 600.0
+FINISHED_REFRESH_S: Final = 10.0
+"""A failed run can be rerun, and fail with another error."""
 MAX_PARTIAL_LINE_BYTES: Final = 16_384
 """A longer line is shown without waiting for its end."""
 _LINE: Final = re.compile(rb"[^\n]*\n|[^\n]+")

@@ -1,6 +1,6 @@
 """The overview's rows: one for each cause, with a count, an age and one button."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 from urllib.parse import urlencode
@@ -90,6 +90,11 @@ class Problem(Incident):
     @property
     def stalled_pools(self) -> set[str]:
         return {each.finding.subject for each in (*self.causes, *self.symptoms) if each.name == "pool_stalled"}
+
+    def errors_among(self, errors: Mapping[str, str]) -> list[str]:
+        """Return the distinct errors of the runs that it names, unless its summary has them. `errors` is by run ID."""
+        found = (errors.get(each.finding.run_id or "") for each in self.causes if each.name != "task_failing")
+        return list(dict.fromkeys(filter(None, found)))[:MAX_SYMPTOMS_PER_TYPE]
 
     @property
     def button(self) -> Button:

@@ -84,6 +84,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "stopped": stopped,
         "stopped_since": min(map(ended_at, stopped), default=None),
         "stopped_at": max(map(ended_at, stopped), default=None),
+        "errors": status.errors if status else {},
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
         "unfinished": await ctx.count_unfinished() if status and status.outstanding else "",

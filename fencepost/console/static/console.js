@@ -116,7 +116,7 @@
   document.addEventListener("htmx:before:swap", (event) => {
     // A late response must not reopen a closed dialog, continue a stopped bulk action or replace an outcome.
     const source = event.detail.ctx?.sourceElement;
-    if (source?.matches("[data-step], #choices") && !source.isConnected) event.preventDefault();
+    if (source?.matches("[data-step], #choices, #choices *") && !source.isConnected) event.preventDefault();
   });
   document.addEventListener("htmx:after:swap", () => {
     const question = find("#question");

@@ -249,6 +249,15 @@ async def test_a_tick_does_not_pass_to_the_error_that_remains():
         assert "Choose which runs to rerun" in await renew(site, dialog, ticked(dialog))
 
 
+async def test_a_resolution_does_not_pass_to_the_error_that_remains():
+    mail = await two_errors()
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await tick(site, await site.get("act/resolve-all?state=Failed"), AFTER_SENDING)
+        await confirm(site, dialog, outcome="done", because="they arrived")
+        assert "Choose which runs to resolve" in await renew(site, dialog, ticked(dialog))
+
+
 async def test_expired_jobs_are_rerun_without_an_override():
     mail = await outage()
     work = mail.work

@@ -1,0 +1,137 @@
+"""One tick never covers two kinds of failure, and a person can choose single runs. A mail server counts the effects."""
+
+import html
+import re
+from urllib.parse import urlencode
+
+import pytest
+
+from fencepost.console import bulk_choices
+from tests.fencepost.console.test_bulk_actions import hidden_fields, ticked
+from tests.fencepost.console.test_job_pages import browser_sign_in
+from tests.fencepost.console.test_rerun_preview import DIALOG, REFUSED, Mail, confirm, renew, serve, words
+from tests.support.browser import accessibility_violations, browser, page
+from tests.support.required import site_with
+
+URL = "https://mailer.example.org/v3/" + "transactional/" * 14
+LONG = (
+    f"ConnectionError: {URL}{{}} (Caused by NewConnectionError)",
+    f"ConnectionError: {URL}{{}} (Caused by ReadTimeout)",
+)
+URLS = (
+    "POST http://mailer:8025/send/{} failed: connection refused",
+    "POST http://crm/mark-sent/{} failed: connection refused",
+)
+KINDS = [f"{name}Error: the mail server is confused" for name in ("Auth", "Data", "Helo", "Quota", "Relay")]
+
+
+async def unsent_and_sent(errors):
+    mail = Mail(await site_with())
+    for n in range(1_000, 1_016):
+        was_sent = n % 4 == 0
+        await mail.add_failure(f"mail-{n}", errors[was_sent].format(n))
+        mail.sent[f"mail-{n}"] += was_sent
+    return mail
+
+
+def rows(dialog):
+    return dialog.partition('id="choices"')[2].split("<li>")[1:]
+
+
+async def toggle(site, dialog, text):
+    (row,) = [each for each in rows(dialog) if text in words(each)]
+    return await renew(site, dialog, ticked(dialog) ^ {re.search(r'name="(error_\w+)"', row)[1]})
+
+
+async def follow(site, dialog, label):
+    url = html.unescape(re.search(rf'hx-get="[./]*([^"]*)"[^>]*>{label}', dialog)[1])
+    return await site.get(f"{url}&{urlencode(dict.fromkeys(ticked(dialog), 'true'))}")
+
+
+@pytest.mark.parametrize(("errors", "unsent"), [(LONG, "NewConnectionError)"), (URLS, "mailer:8025")])
+async def test_both_dialogs_keep_unsent_mails_apart_from_sent_ones(errors, unsent):
+    mail = await unsent_and_sent(errors)
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        rerun, resolve = await site.get(DIALOG), await site.get(DIALOG.replace("rerun", "resolve"))
+        for dialog in (rerun, resolve):
+            most, rest = map(words, rows(dialog))
+            assert most.startswith(f"12 left out {errors[0].format(1_001)}")
+            assert rest.startswith(f"4 left out {errors[1].format(1_000)}")
+        await confirm(site, await toggle(site, rerun, unsent), typed_count="12")
+    assert mail.deliver() == dict.fromkeys(mail.runs, 1)
+
+
+@pytest.mark.parametrize("is_ticked", [False, True])
+async def test_the_runs_of_an_opened_group_are_chosen_one_by_one_across_pages(is_ticked, monkeypatch):
+    monkeypatch.setattr(bulk_choices, "GROUPS_PER_PAGE", 2)
+    mail = Mail(await site_with())
+    for n in range(5):
+        await mail.add_failure(f"mail-{n}", f"the output of mail-{n}\n{REFUSED}")
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await site.get(DIALOG)
+        if is_ticked:
+            dialog = await toggle(site, dialog, REFUSED)
+        dialog = await follow(site, dialog, "List these 5 one by one")
+        dialog = await follow(site, await toggle(site, dialog, "the output of mail-1"), "Next")
+        dialog = await follow(site, await toggle(site, dialog, "the output of mail-2"), "Next")
+        assert "Page 3 of 3. 2 runs on other pages are ticked." in words(dialog)
+        await confirm(site, dialog, typed_count=hidden_fields(dialog)["total"])
+    assert mail.deliver() == dict.fromkeys(["mail-0", "mail-3", "mail-4"] if is_ticked else ["mail-1", "mail-2"], 1)
+
+
+async def test_many_groups_are_paged_and_never_merged(monkeypatch):
+    monkeypatch.setattr(bulk_choices, "GROUPS_PER_PAGE", 2)
+    mail = Mail(await site_with())
+    for n, error in enumerate(KINDS):
+        await mail.add_failure(f"mail-{n}", error)
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        first = await toggle(site, await site.get(DIALOG), KINDS[0])
+        second = await follow(site, first, "Next")
+        third = await follow(site, second, "Next")
+        assert [
+            re.search(r"\w+Error.*?confused", each)[0] for page in (first, second, third) for each in rows(page)
+        ] == KINDS
+        assert ">Next<" not in third
+        back = await follow(site, await toggle(site, third, KINDS[4]), "Previous")
+        assert "Page 1 of 3" in await site.get(f"{DIALOG}&page=x")
+        await confirm(site, back, typed_count="2")
+    assert mail.deliver() == {"mail-0": 1, "mail-4": 1}
+
+
+async def test_the_overview_shows_the_whole_error_of_required_jobs():
+    mail = Mail(await site_with())
+    await mail.add_failure("mail-1000", error := LONG[1].format(1_000))
+    async with serve(mail.work) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await site.sign_in()
+        overview = await site.get()
+        for part in ("needs", "outstanding"):
+            assert error in words(overview.partition(f'id="{part}"')[2].partition("</section>")[0])
+        assert error in words(await site.get("runs?outstanding=true"))
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_some_runs_of_a_group_are_rerun_from_a_phone():
+    mail = await unsent_and_sent(LONG)
+    async with serve(mail.work) as site, browser() as chromium, page(chromium, site.url, width=390) as window:
+        await browser_sign_in(window, site.url)
+        await window.goto(f"{site.url}jobs?state=Failed")
+        await window.click("text=Rerun all")
+        await window.click("text=List these 12 one by one")
+        await window.wait_for_selector("text=Group them again")
+        await window.screenshot()  # which leaves a `style` on each input, as some browser extensions do
+        for count, name in enumerate(("mail-1002", "mail-1005"), 1):
+            await window.locator("#choices li", has_text=name).locator("input").click()
+            await window.fill(f"[name=typed_count][title='Type {count}']", str(count))
+        await window.click("text=Whole error >> nth=0")
+        assert await window.locator("#question").evaluate("(each) => each.scrollWidth <= each.clientWidth")
+        assert await accessibility_violations(window) == []
+        await window.fill("[name=because]", "the server is back")
+        await window.keyboard.press("Enter")
+        await window.wait_for_selector("text=Queued 2 of 2 for rerun.")
+    already_sent = +mail.sent
+    assert mail.deliver() - already_sent == {"mail-1002": 1, "mail-1005": 1}
