@@ -124,7 +124,7 @@ async def _load_repeat(ctx: PageContext) -> DialogData:
         "fields": _with_mark(ctx.params, run.mark),
         "error": None,
         "canceller": review.describe_canceller(run),
-        "errors": review.errors_of(run),
+        "errors": run.errors,
         **await _load_other_runs(ctx, run),
     }
 

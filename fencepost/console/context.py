@@ -65,17 +65,22 @@ class PageContext:
         return await self.session.account.read(call, fresh_s=fresh_s, version=version)
 
     async def search(
-        self, call: Read[list[T]], cursor: Literal["before", "after"] = "before", *, fresh_s: float = FRESH_S
+        self,
+        call: Read[list[T]],
+        cursor: Literal["before", "after"] = "before",
+        *,
+        fresh_s: float = FRESH_S,
+        version: object = None,
     ) -> Fetched[list[T]]:
         """Like `read`, but join short pages until the call's limit is filled. A remaining `next_page` must be shown.
 
         Later pages are refreshed less often, which bounds the cost of live updates.
         """
-        found = await self.read(call, fresh_s=fresh_s)
+        found = await self.read(call, fresh_s=fresh_s, version=version)
         for n in range(1, MAX_PAGES):
             if (rest := remaining_call(call, cursor, len(found.rows), found.next_page)) is None:
                 break
-            more = await self.read(rest, fresh_s=max(fresh_s, n))
+            more = await self.read(rest, fresh_s=max(fresh_s, n), version=version)
             if more.value is None:
                 break
             found = replace(found, value=[*found.rows, *more.rows], next_page=more.next_page)

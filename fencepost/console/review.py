@@ -21,7 +21,7 @@ from fencepost.console.actions import RERUN_RUN, Action
 from fencepost.console.cautions import cited_parameters
 from fencepost.console.chains import ChainCheck, Fetch, check_rerun
 from fencepost.console.form_keys import FormKey
-from fencepost.console.jobs import split_job_name
+from fencepost.console.jobs import split_job_name, work_name
 from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
 from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
@@ -67,6 +67,7 @@ class Question:
         sent_confirmation: the `confirmation` in the submitted form, if the person ticked it.
         parameters: sentences on the parameters of the runs that its cautions cite.
         chain: what other runs mean for its rerun.
+        failure: the owner's key of the runs that stopped in the same way; empty if it is not known.
     """
 
     run_id: str
@@ -80,6 +81,12 @@ class Question:
     sent_confirmation: str | None = None
     parameters: Sequence[str] = ()
     chain: ChainCheck = field(default_factory=ChainCheck)
+    failure: str = ""
+
+    @property
+    def position(self) -> str:
+        """Sorts the questions of one failure together, by name."""
+        return f"{self.failure} {work_name(self.run) if self.run else ''} {self.run_id}"
 
     @property
     def group(self) -> str:
@@ -104,7 +111,7 @@ class Question:
 
     @property
     def errors(self) -> list[str]:
-        return [] if self.run is None else review.errors_of(self.run)
+        return [] if self.run is None else list(self.run.errors)
 
     @property
     def cautions(self) -> list[str]:
@@ -189,7 +196,8 @@ class Submission:
     """A submitted form, with an answer for each run.
 
     Attributes:
-        form: `because`, `seen.RUN`, `group.RUN`, `mark.RUN`, `answer.RUN`, `confirm.RUN` and `starts.RUN.DEPENDANT`.
+        form: `because`, `seen.RUN`, `group.RUN`, `failure.RUN`, `mark.RUN`, `answer.RUN`, `confirm.RUN` and
+            `starts.RUN.DEPENDANT`.
         account: the user's own, which reads and resolves.
         operator: the account that reruns; None if the user has none.
     """
@@ -208,6 +216,7 @@ class Submission:
             async with semaphore:
                 question = replace(
                     await self._send_answer(run_id),
+                    failure=self.form.get(f"failure.{run_id}", ""),
                     sent_mark=self.form.get(f"mark.{run_id}"),
                     sent_confirmation=self.form.get(f"confirm.{run_id}"),
                 )

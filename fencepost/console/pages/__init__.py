@@ -5,6 +5,7 @@ from typing import Final
 from fencepost.console.output import download
 from fencepost.console.pages.changes import changes
 from fencepost.console.pages.cluster import cluster
+from fencepost.console.pages.decisions import decisions
 from fencepost.console.pages.deliveries import deliveries
 from fencepost.console.pages.jobs import job, jobs
 from fencepost.console.pages.now import now
@@ -19,6 +20,7 @@ from fencepost.console.pages.unknown import unknown
 PAGES: Final = (
     Page("", "now.html", now, "Now"),
     Page("unknown", "unknown.html", unknown, "Unknown"),
+    Page("decisions", "decisions.html", decisions),
     Page("review", "review.html", review),
     Page("schedules", "schedules.html", schedules, "Schedules"),
     Page("schedules/{namespace}/{name}", "schedule.html", schedule),

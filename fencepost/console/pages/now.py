@@ -8,12 +8,12 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import AnyRun, first_due, last_attempt, schedule_of
+from fencepost.client.records import AnyRun, last_attempt, schedule_of
 from fencepost.conditions import find_conditions, find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
 from fencepost.conditions.retrying import WORK_RETRYING
 from fencepost.console.account import Fetched
-from fencepost.console.causes import Cause, count_intentional, ended_at, group_by_cause, is_followed_by
+from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
@@ -72,7 +72,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
     problems = fold_conditions(conditions)
     undecided = await load_undecided(ctx, status) if status else Undecided()
     stopped = undecided.unreported_stops(conditions)
-    times = [*map(first_due, undecided.skipped), *map(ended_at, stopped)]
+    times = [each.at for each in (*undecided.skipped, *stopped)]
     if status:
         times += [*problem_times(find_conditions(status)), *(each.at for each in status.outstanding)]
     retrying = find_of_type(WORK_RETRYING, status, present=()) if status else []
@@ -82,8 +82,6 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "undecided": undecided,
         "max_undecided": MAX_OUTSTANDING,
         "stopped": stopped,
-        "stopped_since": min(map(ended_at, stopped), default=None),
-        "stopped_at": max(map(ended_at, stopped), default=None),
         "errors": status.errors if status else {},
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,

@@ -54,6 +54,8 @@
     const isLost = isChange(ctx) && !isReply(ctx);
     const notice = isRejection(ctx) ? describeRejection(ctx) : copyOf(isLost ? "lost-reply" : "not-loaded");
     if (form && isLost) markAsSent(form);
+    const close = form?.querySelector("[command=close]");
+    if (close && isLost) close.textContent = "Close"; // "Leave them" would promise that nothing has changed
     if (form) {
       showInForm(form, notice);
     } else if (source.isConnected || isLost) {

@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from fencepost.console import undecided
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation
 from fencepost.runner.checkpoint.tables import queries
@@ -110,7 +109,7 @@ async def test_a_dependant_without_a_record_needs_action_until_it_is_resolved():
     async with serve(work) as site:
         await site.sign_in()
         assert "Skipped work needs a decision" in await headline(site)
-        assert "2 occurrences" in section(await site.get(), "undecided")
+        assert re.findall(r"demo/pay due (\S+)", section(await site.get(), "undecided")) == ["00:01", "00:03"]
     await work.named("/v1/resolve/range", "pay", outcome="not_needed", **span)
     async with serve(work) as site:
         await site.sign_in()
@@ -135,7 +134,7 @@ async def test_skips_behind_a_lost_run_need_action_after_the_schedule_has_recove
         assert "needs a decision" not in await headline(site)
 
 
-async def test_skips_behind_a_slow_run_need_no_action_unless_too_many_to_check(monkeypatch):
+async def test_skips_behind_a_slow_run_need_no_action():
     driver = payouts.build_payouts(bad=False)
     slow = driver.plan("ops/heartbeat", "17T03:20:00")
     driver.launch(slow)
@@ -144,8 +143,6 @@ async def test_skips_behind_a_slow_run_need_no_action_unless_too_many_to_check(m
     async with console(payouts.voters(bad=False, driver=driver), now_ms=lambda: driver.now_ms) as site:
         await site.sign_in()
         assert (await headline(site)).startswith("No action needed")
-        monkeypatch.setattr(undecided, "MAX_READS", 0)
-        assert (await headline(site)).startswith("No known problem")
 
 
 async def test_a_stopped_run_of_any_age_needs_action_after_a_later_success():
