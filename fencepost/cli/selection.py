@@ -15,7 +15,7 @@ from fencepost.cli.shell import PAGE, Shell, add_output_options
 from fencepost.client import api, bulk, rerun_dependants
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import plural
-from fencepost.client.records import printed_name
+from fencepost.client.records import written_name
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
@@ -141,17 +141,18 @@ def run_bulk_action(
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
         warn_of_refusals(result, shell)
-        summary = _explain_reruns(found, result, arguments, shell) if action == "rerun" else []
+        accepted = [each for each in found.matches if each.refusal is None]
+        has_groups = action in {"rerun", "resolve"} and decision != UNDO
+        preview = _preview_groups(action, found, result, arguments, shell) if has_groups else None
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
         _warn_of_outstanding(selection, result, shell)
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         _warn_of_dependants(result, shell)
-        accepted = [each for each in found.matches if each.refusal is None]
         verb = "remove the resolution of" if decision == UNDO else _VERBS.get(action, action)
         starts = rerun_dependants.describe_starts(result.dependants)
-        page = [*_tables(accepted), *summary, *starts, f"would {verb} {plural(len(accepted), 'run')}"]
+        page = [*(preview or _tables(accepted)), *starts, f"would {verb} {plural(len(accepted), 'run')}"]
         if options.get("restored"):
             page += restored_text.undecided([each.run for each in found.unselected if each.run], found.mark or None)
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
@@ -287,14 +288,16 @@ def warn_of_refusals(result: BulkResult, shell: Shell) -> None:
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
 
 
-def _explain_reruns(found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell) -> list[output.Part]:
-    """Return a dry run's summary for a terminal. A script gets warnings instead, with a command for each run."""
+def _preview_groups(
+    verb: str, found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell
+) -> list[output.Part]:
+    """Return a dry run's matches by group for a terminal. A script gets warnings instead, with a command for each run."""
     if shell.streams and not arguments.json and not shell.pipes():
-        return list(rerun_preview_text.format_summary(found))
+        return list(rerun_preview_text.format_preview(found, verb))
     if arguments.json:
         _offer_single_reruns(found, shell, limit=None)
     else:
-        for line in rerun_preview_text.describe_for_pipe(found):
+        for line in rerun_preview_text.describe_for_pipe(found, verb):
             shell.warn(line)
     _warn_of_doubt(result, "for a reason, see", shell)
     return []
@@ -304,7 +307,7 @@ def _offer_single_reruns(found: MatchesForm, shell: Shell, limit: int | None) ->
     """Print the caution and command of each run that a bulk rerun passes over because it is not idempotent."""
     offers = [(each.run, each.action) for each in (*found.matches, *found.unselected) if each.run and each.action]
     for run, action in offers[:limit]:
-        shell.warn(f"{printed_name(run)}: {action.advise_in_clause(rerun_preview_text.IF_NOT_DONE)}")
+        shell.warn(f"{written_name(run)}: {action.advise_in_clause(rerun_preview_text.IF_NOT_DONE)}")
     if limit is not None and len(offers) > limit:
         shell.warn(f"--dry-run also prints the command for {plural(len(offers) - limit, 'more such run')}")
 
@@ -344,7 +347,7 @@ def _warn_of_live_runs(matches: Sequence[MatchForm], result: BulkResult, verb: s
     live = [each.run for each in matches if each.delayed and each.run is not None and each.run.run_id in changed]
     for run in live[:MAX_WARNINGS]:
         origin = f"due {run.scheduled_for}" if run.scheduled_for else f"triggered {run.triggered_at}"
-        subject = f"run {run.run_id} ({printed_name(run)}, {origin})"
+        subject = f"run {run.run_id} ({written_name(run)}, {origin})"
         shell.warn(f"{verb} {subject}, which is not a backfill or rerun; {advice}")
     if len(live) > MAX_WARNINGS:
         shell.warn(f"{verb} {plural(len(live) - MAX_WARNINGS, 'more such run')}")
@@ -360,4 +363,8 @@ def _tables(matches: Sequence[MatchForm]) -> output.Page:
     jobs = [(job.at, job.task or job.endpoint, f"{job.namespace}/{job.id}") for each in matches if (job := each.job)]
     runs = [each.run for each in matches if each.run is not None]
     scheduled = [output.Table(("DUE", "TARGET", "SCHEDULED JOB"), jobs)] if jobs else []
-    return [*scheduled, *(run_text.runs(runs, is_filtered=True) if runs else ())]
+    if not runs:
+        return scheduled
+    # For a pipe, a name stays one word.
+    readable = output.Table(run_text.RUN_HEADINGS, [(written_name(run), *run_text.run_row(run)[1:]) for run in runs])
+    return [*scheduled, output.ByDestination(terminal=[readable], pipe=run_text.runs(runs))]

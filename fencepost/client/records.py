@@ -2,6 +2,7 @@
 
 from datetime import datetime
 from typing import Final, TypeAlias
+from urllib.parse import unquote
 
 from fencepost.models.common import JOB_PREFIX
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
@@ -28,6 +29,14 @@ def printed_name(row: AnyRun | UnknownForm | UndecidedRun | DeliveryForm | Misse
     Other characters stay percent-encoded, so that the name is one word for a shell and for awk.
     """
     return f"{row.namespace}/{row.schedule}".replace("%2F", "/")
+
+
+def written_name(run: AnyRun) -> str:
+    """Return `NAMESPACE/NAME` for a person to read, with a job's ID as its caller wrote it.
+
+    A backtick stays encoded, because it would present the ID as a suggested command.
+    """
+    return unquote(schedule_of(run)).replace("`", "%60")
 
 
 def is_of_job(run: AnyRun) -> bool:

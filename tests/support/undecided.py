@@ -94,7 +94,7 @@ async def _break_schedules(site):
         assert (site.due(2, name), site.due(3, name)) == (None, None)
     site.finish(slow, succeeded=True)
     expected |= {Expected(attest(site, lost), "interrupted"), skipped(site, "sync", 2, "blocked", 2)}
-    expected.add(Expected(unconfirmed, "unconfirmed"))
+    expected |= {Expected(unconfirmed, "unconfirmed"), skipped(site, "stuck", 2, "blocked", 2)}
 
     refund = await resolve(site, attest(site, lose(site, site.due(1, "refund"))))
     site.finish(refund, succeeded=False)  # its worker returns, and reports that the work failed

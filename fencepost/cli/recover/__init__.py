@@ -1,6 +1,6 @@
 """The questions of `fencepost recover`, a client of the ordinary routes.
 
-It stores nothing. `backlog` reads what awaits a decision from the cluster, so any call continues an interrupted one.
+It stores nothing. `undecided` reads what awaits a decision from the cluster, so any call continues an interrupted one.
 `steps` has the order: `stops`, then `runs` and `skips`, which share the loop in `questions`, and then `summary`.
 `prompts` describes each question as data, for a program that answers in place of a person.
 

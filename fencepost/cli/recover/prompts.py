@@ -16,6 +16,7 @@ class Kind(Enum):
     ATTESTER = auto()
     EVIDENCE = auto()
     RETRY_ATTESTATION = auto()
+    GROUPS = auto()
     DONE = auto()
     EXTRA_RUN_NEEDED = auto()
     STILL_WANTED = auto()
@@ -44,6 +45,11 @@ class Subject(NamedTuple):
     last: str | None
     attempt: int | None = None
     host: str | None = None
+
+    @property
+    def key(self) -> str:
+        """Identifies the work from one question to the next, as `DecisionForm.key` does."""
+        return self.run_id or f"{self.schedule}@{self.first}"
 
 
 @dataclass(frozen=True, slots=True)

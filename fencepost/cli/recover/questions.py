@@ -42,6 +42,7 @@ class Item(Generic[T]):
         doubted: the dependants that its success starts, although another run may have done their work.
         canceller: the sentence on who cancelled it and why, if anyone did.
         is_edited: it can run under either of two definitions.
+        stands_alone: it gets a question of its own.
         runs_alone: an answer for a group cannot run it.
         is_surplus: it would have been an extra run in its period, after a change of the schedule's times.
     """
@@ -57,6 +58,7 @@ class Item(Generic[T]):
     doubted: Sequence[str] = ()
     canceller: str | None = None
     is_edited: bool = False
+    stands_alone: bool = False
     runs_alone: bool = False
     is_surplus: bool = False
 
@@ -107,7 +109,8 @@ def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
     trial_ids: Sequence[str] = ()
     while numbers:
         trial = await_trial(session, trial_ids)  # first, because its result can change the advice for the others
-        if not (items := topic.fetch(numbers)):
+        items = [each for each in topic.fetch(numbers) if each.subject.key not in session.partly_done]
+        if not items:
             return
         alike = [each for each in items if _choices_key(each) == _choices_key(items[0])]
         others = [each.number for each in items if _choices_key(each) != _choices_key(items[0])]
@@ -118,6 +121,8 @@ def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
 
 
 def _choices_key(item: Item[T]) -> Hashable:
+    if item.stands_alone:
+        return item.number
     return bool(item.obstacle), bool(item.awaits_run), item.canceller, item.is_edited, item.runs_alone, item.is_surplus
 
 
@@ -151,7 +156,7 @@ def _answer(session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[I
     """Complete, confirm and send an answer. Return the numbers about which to ask again."""
     if choice == PARTLY:
         advice = topic.describe_partly(items[0])
-        session.partly_done[items[0].subject] = advice
+        session.partly_done[items[0].subject.key] = advice
         dialog.show(f"Nothing was changed. {advice}")
         return []
     answer = _complete_answer(dialog, choice, items)

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, Warn
-from fencepost.cli.recover.backlog import fetch_run
 from fencepost.cli.recover.run_details import describe_output
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.undecided import fetch_run
 from fencepost.client.formatting import plural
 from fencepost.client.records import IN_PROGRESS, describe_withdrawal
 from fencepost.conditions import health

@@ -9,35 +9,31 @@ from dataclasses import replace
 from typing import Final
 
 from fencepost.cli.output import Part, Verbatim
-from fencepost.cli.recover.backlog import fetch_run
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.undecided import fetch_run
 from fencepost.client import api
 from fencepost.client.formatting import printable
 from fencepost.client.records import first_due, is_manual, is_of_job, parameter_assignments, schedule_of
-from fencepost.client.review import cited_run_ids, describe_call, describe_parameters
+from fencepost.client.review import cited_run_ids, describe_parameters
 from fencepost.conditions import health
-from fencepost.errors import Failure, NoResponse
+from fencepost.errors import Failure
+from fencepost.models.decisions import DecisionForm
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.runs import AttemptInFull, ShowForm
-from fencepost.runner.ids import job_id
 
 OUTPUT_LINES: Final = 8
 MAX_LINE_CHARS: Final = 300
 _PAST_THE_END: Final = 10**15 - 1
 
 
-def fetch_arguments(session: Session, run: ShowForm) -> str:
+def describe_arguments(item: DecisionForm) -> str:
     """Return a job's call or a manual run's parameters; empty if there are none that this credential may read."""
-    if not is_of_job(run):
-        return " ".join(parameter_assignments(run))
-    try:
-        job = session.read(api.job(namespace=run.namespace, id=job_id(run.schedule)))
-    except NoResponse:
-        raise
-    except Failure:
-        return ""
-    return describe_call(job) if job.run_id == run.run_id else ""  # the ID of an expired job may have been used again
+    if item.call is not None:
+        return f"{item.call.task} {json.dumps(item.call.args, ensure_ascii=False)}"
+    if item.job_id is not None or item.run is None:
+        return item.task or ""
+    return " ".join(parameter_assignments(item.run))
 
 
 def describe_run(session: Session, run: ShowForm, arguments: str) -> Iterator[Part | Detail]:
@@ -73,6 +69,14 @@ def describe_cited_runs(session: Session, reasons: Sequence[ReasonForm], *, is_s
             )
 
 
+def describe_errors(run: ShowForm) -> Iterator[Part]:
+    """Yield all that is stored of each distinct error, oldest first."""
+    numbers = {each.tail: each.n for each in run.attempts if each.tail}
+    for tail, number in numbers.items():
+        yield "The end of its output:" if len(run.attempts) == 1 else f"The end of the output of attempt {number}:"
+        yield from quote(tail.rstrip().splitlines())
+
+
 def describe_output(session: Session, run: ShowForm, title: str) -> Iterator[Part]:
     launched = [each for each in run.attempts if each.permit is not None]
     if not launched or run.never_launched:
@@ -87,7 +91,7 @@ def describe_output(session: Session, run: ShowForm, title: str) -> Iterator[Par
 
 def quote(lines: Iterable[str]) -> Iterator[Part]:
     """The bar keeps a job's text from passing for one of these questions."""
-    return (Verbatim(f"  | {shorten(line.expandtabs())}") for line in lines)
+    return (Verbatim(f"  | {printable(line.expandtabs())}") for line in lines)
 
 
 def shorten(text: str) -> str:
@@ -123,5 +127,5 @@ def _fetch_output(session: Session, run_id: str, attempt: AttemptInFull) -> str:
     with suppress(Failure):
         for stream in ("out", "err"):
             chunk = client.read(api.output(run_id, attempt=attempt.n, stream=stream, before=_PAST_THE_END)).value
-            lines += _last_lines(b64decode(chunk.data).decode(errors="replace"), OUTPUT_LINES // 2)
+            lines += map(shorten, _last_lines(b64decode(chunk.data).decode(errors="replace"), OUTPUT_LINES // 2))
     return "\n".join(lines)

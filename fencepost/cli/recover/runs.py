@@ -4,20 +4,28 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
-from fencepost.cli.recover.backlog import ListedRun
-from fencepost.cli.recover.chains import fetch_schedule
 from fencepost.cli.recover.dialog import EACH
+from fencepost.cli.recover.group_pages import page_through
 from fencepost.cli.recover.prompts import Answer, Subject
 from fencepost.cli.recover.questions import Item
-from fencepost.cli.recover.run_details import describe_cited_runs, describe_output, describe_run, quote, shorten
-from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, split_group, work_of
-from fencepost.cli.recover.run_reader import RunReader
+from fencepost.cli.recover.run_details import (
+    describe_arguments,
+    describe_cited_runs,
+    describe_errors,
+    describe_output,
+    describe_run,
+    quote,
+    shorten,
+)
+from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, split_into_questions, work_of
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.undecided import refresh_runs
 from fencepost.cli.recover.wording import (
     ONCE_GUIDE,
     OVERRIDES,
@@ -27,7 +35,7 @@ from fencepost.cli.recover.wording import (
     describe_skip,
     describe_undo,
 )
-from fencepost.client import review
+from fencepost.client import api, review
 from fencepost.client.chain_rules import Awaited, doubted_dependants, find_awaited, find_twins, may_repeat_occurrence
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
@@ -36,18 +44,19 @@ from fencepost.client.records import (
     first_due,
     is_answered_by_holder,
     is_of_job,
-    printed_name,
     schedule_of,
+    written_name,
 )
 from fencepost.client.review import errors_of
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
 from fencepost.models.common import ActionForm, BulkAction
+from fencepost.models.decisions import DecisionForm
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.marks import OUTDATED, Mark
-from fencepost.models.resolutions import RESOLVABLE
-from fencepost.models.runs import ShowForm
+from fencepost.models.resolutions import RESOLVABLE, RESOLVE, ResolveBody
+from fencepost.models.runs import RERUN, RerunBody, ShowForm
 from fencepost.models.wording import abbreviate
 from fencepost.runner.ids import job_id
 from fencepost.worker.protocol import INTERRUPTED, PERMANENT
@@ -56,89 +65,96 @@ _TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succee
 """The refusals of an answer that another change has overtaken."""
 
 
-def ask_about_runs(session: Session, runs: Iterable[ListedRun]) -> None:
-    for group in group_by_work(runs):
-        may_resolve = session.own.caller.role == "recovery" and group[0].state == "Quiesced"
-        if session.is_operator or may_resolve:
-            _ask_about_group(session, group)
-        else:
+def ask_about_runs(session: Session, runs: Sequence[DecisionForm]) -> None:
+    """Ask about runs that have just been listed."""
+    is_fresh = True
+    for of_work in group_by_work(runs):
+        may_resolve = session.own.caller.role == "recovery" and of_work[0].state == "Quiesced"
+        if not session.is_operator and not may_resolve:
             session.refer_to_operator()
-
-
-def _ask_about_group(session: Session, group: Sequence[ListedRun]) -> None:
-    reader = RunReader(session, group)
-    details = reader.read(group)
-    for listed in split_group(group, details):
-        questions.ask(session, RunTopic(session, listed, reader, details), range(1, len(listed) + 1))
-        details = {}  # the person took time to answer, so the next question reads its runs again
+            continue
+        for group in page_through(session, split_into_questions(of_work)):
+            questions.ask(session, RunTopic(session, group, len(runs), is_fresh=is_fresh), range(1, len(group) + 1))
+            is_fresh = False  # the person took time to answer
 
 
 class RunTopic:
     """The `Topic` of runs of one task or schedule that ended in the same way.
 
     Args:
-        just_read: the details with which to ask the first question; empty to read them then.
+        total: the length of the list that had these runs.
+        is_fresh: the first question need not read them again.
     """
 
     headings: tuple[str, ...] = ("RUN", "WORK")
 
-    def __init__(
-        self, session: Session, listed: Sequence[ListedRun], reader: RunReader, just_read: Mapping[str, ShowForm]
-    ) -> None:
+    def __init__(self, session: Session, listed: Sequence[DecisionForm], total: int, *, is_fresh: bool) -> None:
         self.run_help = "run it now" if listed[0].state == "Skipped" else "run it again, from the start"
         self._session = session
         self._listed = listed
+        self._total = total
+        self._is_fresh = is_fresh
         self._work = work_of(listed)
         self._spans_schedules = spans_schedules(listed)
-        self._reader = reader
-        self._just_read = just_read
+        self._arguments = {each.key: describe_arguments(each) for each in listed}
+
+    def _read(self, listed: Sequence[DecisionForm]) -> Mapping[str, ShowForm]:
+        if not self._is_fresh:
+            return refresh_runs(self._session, listed, self._total)
+        self._is_fresh = False
+        return {each.key: each.run for each in listed if each.run}
 
     def fetch(self, numbers: Sequence[int]) -> list[Item[ShowForm]]:
-        details = self._just_read or self._reader.read([self._listed[number - 1] for number in numbers])
-        self._just_read = {}
+        details = self._read([self._listed[number - 1] for number in numbers])
         runs: dict[int, ShowForm] = {}
         settled: list[ShowForm] = []
         for number in numbers:
-            if (run := details.get(self._listed[number - 1].run_id)) is None:
+            if (run := details.get(self._listed[number - 1].key)) is None:
                 continue
-            if run.resolution or run.state not in RESOLVABLE or is_answered_by_holder(run):
+            is_resolved = run.resolution and not run.resolution.contradiction
+            if is_resolved or run.state not in RESOLVABLE or is_answered_by_holder(run):
                 settled.append(run)
             elif run.still_running:
                 self._session.refer(
-                    Bad(f"A worker lists run {run.run_id} of {printed_name(run)} as still running."),
+                    Bad(f"A worker lists run {run.run_id} of {written_name(run)} as still running."),
                     f"Answer once it has ended. See {cite('docs/incidents/attested-job-still-running.md')}.",
                 )
             else:
-                runs[number] = run
+                runs[number] = replace(run, may_be_complete=UNSET) if _is_disproved(run) else run
         for alike in group_by(settled, _describe_settled):
             self._session.dialog.show(f"{self._name(alike)}: {_describe_settled(alike[0])}")
-        results = {(_describe_result(run), *errors_of(run)) for run in runs.values()}
-        twins = find_twins(list(runs.values()), self._reader.arguments)
-        return [
-            self._item(number, run, with_result=len(results) > 1, has_twin=run.run_id in twins)
-            for number, run in runs.items()
-        ]
+        moved = [number for number, run in runs.items() if self._has_left_group(number, run)]
+        if len(moved) > questions.MAX_PREVIEWED:
+            name = self._name([runs.pop(number) for number in moved])
+            self._session.dialog.show(f"{name}: run again meanwhile, without success. The next call asks about them.")
+        twins = find_twins(list(runs.values()), self._arguments)
+        return [self._item(number, run, has_twin=run.run_id in twins) for number, run in runs.items()]
 
-    def _item(self, number: int, run: ShowForm, *, with_result: bool, has_twin: bool) -> Item[ShowForm]:
+    def _has_left_group(self, number: int, run: ShowForm) -> bool:
+        """A run that was launched again since it was listed may have failed in another way."""
+        listed = self._listed[number - 1].run
+        return listed is None or review.version_of(listed) != review.version_of(run)
+
+    def _item(self, number: int, run: ShowForm, *, has_twin: bool) -> Item[ShowForm]:
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
         period = f"for {run.period.label}" if run.period else ""
-        texts = [run.schedule if self._spans_schedules else "", label, period, self._reader.arguments[run.run_id]]
-        if with_result:
-            first, *later = errors_of(run) or [_describe_result(run)]
-            texts += [first, *(f"then: {each}" for each in later)]
+        texts = [run.schedule if self._spans_schedules else "", label, period, self._arguments[run.run_id]]
         in_group = len(self._listed) > 1
         awaited = self._find_awaited(run)
         cautions = [awaited.caution] if awaited else []
+        if run.resolution:
+            cautions.append(f"It was {run.resolution.summary}. Your answer replaces that resolution.")
         cautions += _list_cautions(run, in_group=in_group)
         cautions += describe_cited_runs(self._session, run.reasons or (), is_skipped=run.state == "Skipped")
         if run.definition_changed:
             name = f"{run.namespace}/NAME" if self._spans_schedules else schedule_of(run)  # one sentence for all
             cautions.append(f"The schedule has been edited since; `fencepost show {name}` prints it.")
         return Item(
-            subject=Subject(number, printed_name(run), run.run_id, run.scheduled_for, run.scheduled_for),
+            subject=Subject(number, written_name(run), run.run_id, run.scheduled_for, run.scheduled_for),
             work=run,
             cells=(run.run_id, Verbatim("  ".join(map(shorten, filter(None, texts))))),
-            version=(run.mark, run.state, review.version_of(run)),
+            version=(run.mark, run.state, review.version_of(run), run.resolution),
+            stands_alone=self._has_left_group(number, run),
             cautions=cautions,
             obstacle=tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
@@ -149,17 +165,23 @@ class RunTopic:
         )
 
     def _find_awaited(self, run: ShowForm) -> Awaited | None:
-        schedule = fetch_schedule(self._session, schedule_of(run)) if may_repeat_occurrence(run) else None
-        return find_awaited(run, schedule)
+        schedules = []
+        if may_repeat_occurrence(run):
+            try:
+                schedules = self._session.read(api.schedules(schedule=schedule_of(run)))
+            except Failure as error:
+                if error.code not in {"no_such_schedule", "schedule_deleted"}:
+                    raise
+        return find_awaited(run, next(iter(schedules), None))
 
     def _name(self, runs: Sequence[ShowForm]) -> str:
         if len(runs) == 1:
-            return f"{printed_name(runs[0])} (run {runs[0].run_id})"
+            return f"{written_name(runs[0])} (run {runs[0].run_id})"
         return f"{plural(len(runs), 'job' if is_of_job(runs[0]) else 'run')} of {self._work.name}"
 
     def headline(self, items: Sequence[Item[ShowForm]]) -> Part:
         runs = [each.work for each in items]
-        name = printed_name(runs[0]) if len(runs) == 1 else self._name(runs)
+        name = written_name(runs[0]) if len(runs) == 1 else self._name(runs)
         return Bad(f"{name} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
 
     def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part | Detail]:
@@ -182,24 +204,32 @@ class RunTopic:
     def _introduce_one(self, run: ShowForm) -> Iterator[Part | Detail]:
         yield from (f"It {last.interruption}." for last in run.attempts[-1:] if last.reason == INTERRUPTED)
         yield from filter(None, [describe_withdrawal(run)])
-        yield from describe_run(self._session, run, self._reader.arguments[run.run_id])
-        output, errors = list(describe_output(self._session, run, "The end of its output:")), errors_of(run)
+        yield from describe_run(self._session, run, self._arguments[run.run_id])
+        errors = errors_of(run)
+        output = list(describe_errors(run))
+        if not (run.attempts and run.attempts[-1].tail):
+            output += describe_output(self._session, run, "The end of its output:")
         if len(errors) > 1:
             yield Detail(output)
             yield from ("Its attempts had these errors, oldest first:", *quote(errors))
         else:
             yield Detail(output, brief=list(quote(errors)) or output[-1:])
 
-    def _introduce_group(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part]:
-        runs = [each.work for each in items]
+    def _introduce_group(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part | Detail]:
+        runs, first = [each.work for each in items], f"#{items[0].number}"
         if (schedules := len({run.schedule_id for run in runs})) > 1 and self._spans_schedules:
             yield f"They belong to {schedules} schedules. Your answer must hold for each of them."
-        errors = errors_of(runs[0])
-        if errors and all(errors_of(run) == errors for run in runs):
-            yield "All have this error:" if len(errors) == 1 else "The attempts of each had these errors, oldest first:"
-            yield from quote(errors)
+        if not (errors := errors_of(runs[0])):
+            yield from describe_output(self._session, runs[0], f"The end of the output of {first}:")
+            return
+        if any(errors_of(run) != errors for run in runs):
+            yield f"Their errors differ only in what identifies each one. For {first}:"
         else:
-            yield from describe_output(self._session, runs[0], f"The end of the output of #{items[0].number}:")
+            yield "All have this error:" if len(errors) == 1 else "The attempts of each had these errors, oldest first:"
+        yield from quote(errors)
+        # Two groups can have the same message, raised at different lines or with different causes.
+        if any("\n" in each.tail for each in runs[0].attempts):
+            yield Detail([f"In full, for {first}:", *describe_errors(runs[0])])
 
     def describe_partly(self, item: Item[ShowForm]) -> str:
         return f"{self._name([item.work])} is partly done. {review.describe_partly(item.work)}"
@@ -222,7 +252,7 @@ class RunTopic:
             try:
                 for result in self._session.report_progress(self._send_all(list(runs.values()), answer), progress):
                     results.append(result)
-                    self._session.offered += result.actions or ()
+                    self._session.note_dependants(result.actions or ())
             finally:  # earlier batches are committed, whatever happened to this one
                 self._record([runs[each.run_id] for each in results if each.run_id and not each.refusal], answer)
         for warning in dict.fromkeys(each.warning for each in results if each.warning):
@@ -231,9 +261,10 @@ class RunTopic:
         return [each.number for each in items if each.work.run_id in too_late]
 
     def _send_all(self, runs: Sequence[ShowForm], answer: Answer) -> Iterator[ItemResult]:
-        if answer.outcome is None:
-            yield from (self._redeliver(run, answer) for run in runs if run.endpoint)
-            runs = [run for run in runs if not run.endpoint]
+        # A batch passes over resolved runs, and does not redeliver.
+        singles = {run.run_id for run in runs if run.resolution or (run.endpoint and answer.outcome is None)}
+        yield from (self._send_one(run, answer) for run in runs if run.run_id in singles)
+        runs = [run for run in runs if run.run_id not in singles]
         # Each run was found unchanged after all these marks were read, so the latest hides no change to any of them.
         mark = max((run.mark for run in runs if run.mark), key=Mark.parse, default=None)
         key = self._session.new_key()  # under one key, the rerun of a manual run does not outdate the others
@@ -245,10 +276,17 @@ class RunTopic:
                 call = RESOLVE_BATCH.call(ResolveBatchBody(run_ids, answer.outcome))
             yield from self._session.client.change(call, key, answer.because).value.results
 
-    def _redeliver(self, run: ShowForm, answer: Answer) -> ItemResult:
-        call = REDELIVER.call(RedeliverBody(run.run_id, mark=run.mark or None))
+    def _send_one(self, run: ShowForm, answer: Answer) -> ItemResult:
+        client, key, mark = self._session.client, self._session.new_key(), run.mark or None
         try:
-            left = self._session.client.change(call, self._session.new_key(), answer.because).value.left
+            if answer.outcome is not None:
+                call = RESOLVE.call(ResolveBody(run.run_id, answer.outcome))
+                return ItemResult(run_id=run.run_id, actions=client.change(call, key, answer.because).value.actions)
+            if not run.endpoint:
+                body = RerunBody(run.run_id, succeeded=_is_disproved(run), current=answer.current, mark=mark)
+                client.change(RERUN.call(body), key, answer.because)
+                return ItemResult(run_id=run.run_id)
+            left = client.change(REDELIVER.call(RedeliverBody(run.run_id, mark=mark)), key, answer.because).value.left
         except NoResponse:
             raise
         except Failure as error:
@@ -295,6 +333,13 @@ def _list_cautions(run: ShowForm, *, in_group: bool) -> list[str]:
     return [*filter(None, [period]), *review.describe_doubts(run), *review.describe_rerun(run, in_group=in_group)]
 
 
+def _is_disproved(run: ShowForm) -> bool:
+    """Return whether only a resolution says that the work is complete, and its worker has reported that it is not."""
+    if not run.resolution or run.resolution.contradiction not in {"failed", "not_started"}:
+        return False
+    return all(each.state == "Failed" or each.permit is None for each in run.attempts[:-1])
+
+
 def _describe_settled(run: ShowForm) -> str:
     if not run.resolution and is_answered_by_holder(run):
         return "another run or a resolution stands for it in that period, so no answer is needed."
@@ -306,7 +351,7 @@ def _describe_override(run: ShowForm) -> Iterator[Part]:
         yield from _describe_hold(run)
     elif (flag := review.needed_override(run)) is not None:
         guide = RESTORE_GUIDE if run.restored else OVERRIDES
-        yield f"Running {printed_name(run)} again needs an override; see {guide}. If its effects are missing:"
+        yield f"Running {written_name(run)} again needs an override; see {guide}. If its effects are missing:"
         rerun = ActionForm(verb="rerun", run_id=run.run_id, mark=run.mark or UNSET)
         yield ShellCommand(f"  {rerun.command} {flag}")
 

@@ -9,15 +9,11 @@ from fencepost.cli.arguments import schedule_name
 from fencepost.cli.output import Good, Part
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.dialog import Dialog
-from fencepost.cli.recover.prompts import Subject
-from fencepost.client import api
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import InputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.common import NAME_FORM, ActionForm
-from fencepost.models.jobs import ALL_JOBS
-from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.runs import ShowForm
 from fencepost.runner.ids import NAME
 
@@ -81,11 +77,9 @@ class Session:
         rerun_failures: the Failed runs that this call ran again, as they were before, by ID.
         queued_runs: the IDs of the runs that this call reran or backfilled, in that order.
         changes: a sentence on each committed change.
-        offered: the backfills of dependants that replies have returned. They may be outside the scope.
-        done_schedules: those whose skips this call resolved.
-        partly_done: how to finish each piece of work for which that was the answer.
+        waiting_dependants: the schedules whose backfills the replies to resolutions have offered.
+        partly_done: how to finish each piece of work for which that was the answer, by `Subject.key`.
         cited: the details of the other runs that cautions name, by ID; only for what never changes.
-        dependants: the direct dependants of each schedule, for the namespaces that have been listed.
         unconfirmed: the changes that may or may not have been committed.
         referrals: paragraphs on what these questions cannot settle, each with its next command.
         heading: of the current step, until its first question has printed it.
@@ -102,11 +96,9 @@ class Session:
     rerun_failures: dict[str, ShowForm] = field(default_factory=dict)
     queued_runs: list[str] = field(default_factory=list)
     changes: list[str] = field(default_factory=list)
-    offered: list[ActionForm] = field(default_factory=list)
-    done_schedules: set[str] = field(default_factory=set)
-    partly_done: dict[Subject, str] = field(default_factory=dict)
+    waiting_dependants: set[str] = field(default_factory=set)
+    partly_done: dict[str, str] = field(default_factory=dict)
     cited: dict[str, ShowForm | None] = field(default_factory=dict)
-    dependants: dict[str, dict[str, list[str]]] = field(default_factory=dict)
     unconfirmed: list[str] = field(default_factory=list)
     referrals: list[Sequence[Part]] = field(default_factory=list)
     has_queued_work: bool = False
@@ -123,25 +115,12 @@ class Session:
     def read(self, call: Read[T]) -> T:
         return self.client.read(call).value
 
-    def list_scheduled(self, **filters: str | int) -> Iterator[RunOrRange]:
-        """Yield the runs and skipped ranges of the schedules in the scope, reading each page when it is needed."""
-        call = api.runs(namespace=self.scope.namespace, schedule=self.scope.schedule, exclude=ALL_JOBS, limit=MAX_ROWS)
-        return self.client.read_history(call.with_query(**filters))
-
     def report_progress(self, values: Iterable[T], description: str) -> Iterator[T]:
         """Yield the values, and print a line such as "2,000 runs read..." after each `PROGRESS_ROWS`."""
         for count, value in enumerate(values, 1):
             yield value
             if count % PROGRESS_ROWS == 0:
                 self.dialog.show(f"  {count:,} {description}...")
-
-    @property
-    def resume_command(self) -> str:
-        """The command that also asks about any dependants outside the scope."""
-        names = {*self.done_schedules, *(each.schedule or "" for each in self.offered)}
-        if all(map(self.scope.includes, names)):
-            return self.scope.command
-        return Scope(self.scope.namespace).command
 
     def take_heading(self) -> str:
         """Return the line that sets a question apart from the previous one."""
@@ -153,6 +132,9 @@ class Session:
         self.changes.append(sentence)
         self.dialog.show(Good(sentence))
 
+    def note_dependants(self, backfills: Iterable[ActionForm]) -> None:
+        self.waiting_dependants.update(each.schedule for each in backfills if each.schedule)
+
     def refer(self, *paragraph: Part) -> None:
         if paragraph not in self.referrals:
             self.referrals.append(paragraph)
@@ -160,7 +142,7 @@ class Session:
     def refer_to_operator(self) -> None:
         self.refer(
             "Only an operator can run work again, or decide on failed and skipped work. Ask one to run"
-            f" `{self.resume_command}`."
+            f" `{self.scope.command}`."
         )
 
     @contextmanager

@@ -9,12 +9,11 @@ from msgspec import UNSET
 from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
-from fencepost.cli.recover.backlog import list_unconfirmed
-from fencepost.cli.recover.chains import upstreams_of
 from fencepost.cli.recover.prompts import Answer, Subject
 from fencepost.cli.recover.questions import Item
 from fencepost.cli.recover.run_details import describe_cited_runs
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.undecided import list_unconfirmed
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, describe_undo
 from fencepost.client import api
 from fencepost.client.chain_rules import doubted_dependants
@@ -25,6 +24,7 @@ from fencepost.client.review import as_sentence, describe_awaited
 from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
+from fencepost.models.decisions import DecisionForm
 from fencepost.models.marks import OUTDATED
 from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import (
@@ -88,24 +88,27 @@ class Span(NamedTuple):
         return parse_time(first) <= parse_time(self.first) and parse_time(self.last) <= parse_time(last)
 
 
-def ask_about_skips(session: Session, ranges: Sequence[RangeForm]) -> None:
+def ask_about_skips(session: Session, items: Sequence[DecisionForm]) -> None:
     """Ask about each schedule's ranges. Those behind a run that may still be running wait for the first step."""
-    if not ranges:
+    if not items:
         return
     if not session.is_operator:
         session.refer_to_operator()
         return
     blocking = {row.run_id for row in list_unconfirmed(session) if not row.released}
-    ready = (each for each in ranges if each.blocked_by not in blocking)
-    for group in group_by(ready, lambda each: (each.schedule_id, each.reason)):
-        spans = [span for each in group for span in _divide(session, each)]
-        questions.ask(session, SkipTopic(session, spans), range(1, len(spans) + 1))
+    for group in group_by(items, lambda each: each.group):
+        ready = (each.skip for each in group if each.skip and each.skip.blocked_by not in blocking)
+        spans = [span for each in ready for span in _divide(session, each)]
+        upstream = next(iter(group[0].upstreams), "its upstream")
+        questions.ask(session, SkipTopic(session, spans, upstream), range(1, len(spans) + 1))
 
 
 def _divide(session: Session, skip: RangeForm) -> list[Span]:
     """Return a span for each occurrence whose time a backfill confirms, and one for any others."""
     head, rest = Span(skip, skip.scheduled_for, skip.scheduled_until, skip.count), []
     whole = [head]
+    if skip.resolution:
+        return whole
     try:
         if skip.count > MAX_LISTED:
             before = (parse_time(head.first) - timedelta(milliseconds=1)).isoformat()
@@ -135,8 +138,9 @@ class SkipTopic:
     headings: tuple[str, ...] = ("DUE",)
     run_help = "run it now, for its original time"
 
-    def __init__(self, session: Session, spans: Sequence[Span]) -> None:
+    def __init__(self, session: Session, spans: Sequence[Span], upstream: str) -> None:
         self._session = session
+        self._upstream = upstream
         self._spans = dict(enumerate(spans, 1))
 
     def _stretches(self, numbers: Iterable[int]) -> Iterator[tuple[Span, list[int]]]:
@@ -158,7 +162,7 @@ class SkipTopic:
         return [item for span, stretch in self._stretches(undecided) for item in self._items(span, stretch)]
 
     def _undecided(self, span: Span, numbers: Sequence[int]) -> list[int]:
-        """Return those that have neither a run nor a resolution."""
+        """Return those that have no run, and no resolution other than the listed one, which a worker has contradicted."""
         try:
             preview = self._session.read(api.preview_resolution(span.resolution(DONE)))
         except NoResponse:
@@ -166,7 +170,8 @@ class SkipTopic:
         except Failure as refusal:
             self._session.refer(f"{span.label}, cannot be decided now: {refusal}")
             return []
-        parts = [each for each in preview.changed if each.replaces is None]
+        contradicted = span.skip.resolution.outcome if span.skip.resolution else None
+        parts = [each for each in preview.changed if each.replaces in {None, contradicted}]
         found = [n for n in numbers if any(self._spans[n].is_within(each.first, each.last) for each in parts)]
         for settled, _ in self._stretches(each for each in numbers if each not in found):
             self._session.dialog.show(f"Someone has run or resolved work among {settled.label}.")
@@ -176,6 +181,8 @@ class SkipTopic:
         preview, obstacle = self._preview(span)
         cautions = [describe_awaited(preview.awaits_run)] if preview.awaits_run else []
         cautions += map(as_sentence, preview.warnings or ())
+        if span.skip.resolution:
+            cautions.append(f"It was {span.skip.resolution.summary}. Your answer replaces that resolution.")
         reasons = list(preview.reasons or ())
         if obstacle and not _lacks_upstream(preview):  # a backfill that runs nothing has no caution
             listed = self._fetch_outstanding(span)
@@ -208,6 +215,8 @@ class SkipTopic:
     def _preview(self, span: Span) -> tuple[BackfillForm, Sequence[Part]]:
         """Return what a backfill would do, and what keeps it from running anything."""
         cannot_run = f"{span.label}, cannot be run from here."
+        if span.skip.resolution:  # only a reported success contradicts the resolution of a skip
+            return BackfillForm(creates=[], left=[]), [cannot_run]
         try:
             preview = self._session.read(api.preview_backfill(span.backfill()))
         except NoResponse:
@@ -220,8 +229,9 @@ class SkipTopic:
         if preview.creates:
             return preview, ()
         if _lacks_upstream(preview):
-            upstream = next(upstreams_of(self._session, schedule_of(span.skip)), "its upstream")
-            return preview, [f"It can run only once {upstream} has succeeded for that time, or is recorded as done."]
+            return preview, [
+                f"It can run only once {self._upstream} has succeeded for that time, or is recorded as done."
+            ]
         reasons = {each.why for each in preview.left}
         if reasons.isdisjoint(MAY_HAVE_RUN_REASONS):
             why = f"fencepost why {span.selector}"
@@ -293,11 +303,10 @@ class SkipTopic:
             session.has_queued_work |= count > 0
             session.queued_runs += backfilled.runs
         else:
-            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=True))
+            resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=not span.skip.resolution))
             resolved = session.client.change(resolve, session.new_key(), answer.because).value
             count, warnings = sum(each.count for each in resolved.changed), resolved.warnings
-            session.offered += resolved.actions
-            session.done_schedules.add(schedule_of(span.skip))
+            session.note_dependants(resolved.actions)
         if count:
             work = span.label if count == span.size else f"{count} of the {span.label}"
             session.record(f"{describe_answer(answer)}: {work}.")

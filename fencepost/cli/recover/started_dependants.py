@@ -48,13 +48,15 @@ def ask(session: Session, doubts: Iterable[tuple[Subject, str]], *, is_group: bo
     occurrences = [upstream._replace(schedule=name, run_id=None) for upstream, name in doubts]
     for subjects in group_by(occurrences, lambda each: each.schedule):
         dialog = session.dialog.about(subjects)
-        choice = _ask_about_group(dialog) if is_group else _ask_about_one(session, dialog)
+        choice = _ask_about_group(session, dialog) if is_group else _ask_about_one(session, dialog)
         if choice != RUN:
             return choice
     return RUN
 
 
-def _ask_about_group(dialog: Dialog) -> str:
+def _ask_about_group(session: Session, dialog: Dialog) -> str:
+    if any(each.key in session.partly_done for each in dialog.subjects):
+        return EACH
     name = dialog.subjects[0].schedule
     rows = plural(len(dialog.subjects), "row")
     warning = Warn(f"This also starts {name}. For {rows}, another run may have done that work.")
@@ -67,6 +69,9 @@ def _ask_about_one(session: Session, dialog: Dialog) -> str:
     work = _Occurrences(subject.schedule, subject.first or "", subject.last or "")
     if not _is_undecided(session, work):
         return RUN
+    if advice := session.partly_done.get(subject.key):
+        dialog.show(f"Nothing was changed. {advice}")
+        return LATER
     choices = {
         DONE: "all of it was done; record that, so that it does not start",
         RUN: f"{RUN_MEANS}; let it start",
@@ -75,11 +80,11 @@ def _ask_about_one(session: Session, dialog: Dialog) -> str:
     warning = Warn(f"This also starts {work.label}. Another run may have done that work.")
     choice = dialog.choose(Kind.DONE, f"Was {work.schedule} done?", choices, [warning])
     if choice == PARTLY:
-        session.partly_done[subject] = (
+        session.partly_done[subject.key] = (
             f"{work.label}, is partly done, and the success of its upstream would repeat that part. Do the rest by"
             f" hand, and then record that with `{format_resolve(work.selector)}`."
         )
-        dialog.show(f"Nothing was changed. {session.partly_done[subject]}")
+        dialog.show(f"Nothing was changed. {session.partly_done[subject.key]}")
     if choice == DONE and (because := dialog.ask_text(Kind.REASON, "How do you know that it was done?")):
         return ASK_AGAIN if _record_as_done(session, work, because) else LATER
     return RUN if choice == RUN else LATER
@@ -102,8 +107,7 @@ def _record_as_done(session: Session, work: _Occurrences, because: str) -> bool:
     try:
         with session.changing(f"your answer for {work.label}"):
             resolved = session.client.change(RESOLVE_RANGE.call(body), session.new_key(), because).value
-            session.offered += resolved.actions
-            session.done_schedules.add(work.schedule)
+            session.note_dependants(resolved.actions)
             if resolved.changed:
                 session.record(f"Recorded as done: {work.label}.")
                 session.dialog.show(*describe_undo(work.selector))

@@ -2,29 +2,20 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache
-from typing import Final
 
 from fencepost.cli.output import Bad, Part, Warn
 from fencepost.cli.recover import summary
-from fencepost.cli.recover.backlog import Backlog, ListedRun, find_backlog
-from fencepost.cli.recover.chains import upstreams_of
 from fencepost.cli.recover.dialog import Quit
 from fencepost.cli.recover.runs import ask_about_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.skips import ask_about_skips
 from fencepost.cli.recover.stops import ask_about_stops
+from fencepost.cli.recover.undecided import list_decisions
 from fencepost.client import api
-from fencepost.client.records import is_of_job, schedule_of
+from fencepost.client.records import is_of_job
 from fencepost.client.review import as_sentence
-from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.manual import cite
-from fencepost.models.once import UPSTREAM_SETTLED
-
-MANY_RUNS: Final = 1_000
-"""Reading more than this would delay the first question by more than a few seconds."""
-FIRST_RUNS: Final = 200
 
 
 def recover(session: Session) -> Exit:
@@ -36,10 +27,10 @@ def recover(session: Session) -> Exit:
         with suppress(Quit):
             _ask_everything(session)
         status = session.client.full_status().value
-        remaining = summary.list_remaining(session, status)
+        remaining = summary.list_remaining(session)
         rest = list(summary.describe_rest(session, status, remaining))
     except (KeyboardInterrupt, Failure, Uncertain) as error:
-        resume = f"Run `{session.resume_command}` again. It continues from what the cluster has recorded."
+        resume = f"Run `{session.scope.command}` again. It continues from what the cluster has recorded."
         session.dialog.show("", *summary.describe_changes(session), *summary.describe_unsettled(session), "", resume)
         if not isinstance(error, Uncertain):
             raise
@@ -87,52 +78,20 @@ def _ask_everything(session: Session) -> None:
     session.heading = "Has it stopped?"
     ask_about_stops(session)
     session.heading = "Was it done?"
-    _ask_about_results(session)
+    finished = list_decisions(session, "Quiesced", "Failed", "Cancelled", progress="runs listed")
+    ask_about_runs(session, sorted(finished, key=lambda each: each.state != "Quiesced"))
     session.heading = "What was skipped meanwhile?"
     _ask_down_the_chains(session)
 
 
 def _ask_down_the_chains(session: Session) -> None:
-    """Ask about upstreams first. Their answers run a dependant, let a person run it, or add it to the backlog."""
-    count_upstreams = cache(lambda name: len(list(upstreams_of(session, name))))
-
-    def depth_of(name: str, reason: str | None) -> int:
-        follows_upstream = reason in {NOT_SUCCEEDED, UPSTREAM_SETTLED} or name in offered
-        return count_upstreams(name) if follows_upstream else 0
-
-    backlog, depth = find_backlog(session, with_skips=True), 0
-    while True:
-        offered = {each.schedule for each in session.offered}
-        unasked = (each for each in backlog.runs if each.state == "Skipped" or each.run_id in backlog.blocker_ids)
-        runs = [(depth_of(each.work.name, each.reason), each) for each in unasked]
-        ranges = [(depth_of(schedule_of(each), each.reason), each) for each in backlog.ranges]
-        if all(at < depth for at, _ in (*runs, *ranges)):
-            return
+    """Ask about upstreams first. Their answers run a dependant, let a person run it, or add it to the list."""
+    skipped, depth = list_decisions(session, "Skipped", progress="skips listed"), 0
+    while any(len(each.upstreams) >= depth for each in skipped):
         changes_before = len(session.changes)
-        ask_about_runs(session, [each for at, each in runs if at == depth])
-        ask_about_skips(session, [each for at, each in ranges if at == depth])
+        at_depth = [each for each in skipped if len(each.upstreams) == depth]
+        ask_about_runs(session, [each for each in at_depth if each.run])
+        ask_about_skips(session, [each for each in at_depth if each.skip])
         if len(session.changes) > changes_before:
-            backlog = find_backlog(session, with_skips=True)
+            skipped = list_decisions(session, "Skipped")
         depth += 1
-
-
-def _ask_about_results(session: Session) -> None:
-    """After a large outage, ask about some runs before reading the rest, so that the person sees its errors at once."""
-    backlog = find_backlog(session, with_skips=False, max_runs=MANY_RUNS)
-    if len(backlog.runs) < MANY_RUNS:
-        ask_about_runs(session, _finished_runs(backlog))
-        return
-    if first := _finished_runs(backlog)[:FIRST_RUNS]:
-        session.dialog.show(
-            f"At least {MANY_RUNS:,} runs have not succeeded. The first questions are about {len(first)} of them."
-            " The others are read afterwards, and are asked about in larger groups."
-        )
-        ask_about_runs(session, first)
-        session.dialog.show("", "Looking for the other runs...")
-    asked = {each.run_id for each in first}
-    others = _finished_runs(find_backlog(session, with_skips=False))
-    ask_about_runs(session, [each for each in others if each.run_id not in asked])
-
-
-def _finished_runs(backlog: Backlog) -> list[ListedRun]:
-    return [*backlog.runs_in("Quiesced"), *backlog.runs_in("Failed", "Cancelled")]

@@ -7,7 +7,6 @@ from typing import Final
 from fencepost.cli.output import Part, ShellCommand, Warn
 from fencepost.cli.recover import stop_text
 from fencepost.cli.recover.accounts import Account
-from fencepost.cli.recover.backlog import fetch_run, find_unconfirmed, list_unconfirmed
 from fencepost.cli.recover.dialog import LATER, NO, SOME, YES, Dialog
 from fencepost.cli.recover.prompts import Kind, Subject
 from fencepost.cli.recover.run_groups import natural_key
@@ -22,6 +21,7 @@ from fencepost.cli.recover.stop_groups import (
     group_attempts,
     is_whole,
 )
+from fencepost.cli.recover.undecided import fetch_run, find_unconfirmed, list_unconfirmed
 from fencepost.client import stop_checks
 from fencepost.client.formatting import plural, printable
 from fencepost.client.grouping import group_by

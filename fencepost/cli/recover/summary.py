@@ -7,24 +7,24 @@ from itertools import islice
 from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
-from fencepost.cli.recover.backlog import Backlog, fetch_run, find_backlog, find_unconfirmed
 from fencepost.cli.recover.run_groups import group_by_work, work_of
 from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.undecided import fetch_run, find_unconfirmed, list_decisions
 from fencepost.cli.recover.wording import RESTORE_GUIDE
 from fencepost.client import api
 from fencepost.client.formatting import plural
-from fencepost.client.grouping import group_by
 from fencepost.client.records import is_of_job, printed_name, schedule_of
 from fencepost.conditions import needing_action
 from fencepost.conditions.definition import Condition
 from fencepost.models.cluster import StatusForm
+from fencepost.models.decisions import DecisionForm
 from fencepost.models.queries import MAX_ROWS
 from fencepost.models.resolutions import RESOLVABLE
 from fencepost.models.restored import LIST_COMMAND, attest_restored_command
 
 MAX_LINES: Final = 20
 _ASKED_ABOUT: Final = frozenset(
-    {"unresolved", "outstanding", "unhealthy_schedules", "task_failing", "jobs_interrupted"}
+    {"unresolved", "outstanding", "unhealthy_schedules", "task_failing", "jobs_interrupted", "resolution_contradicted"}
 )
 """The conditions of the work that the questions cover. Some last until a rerun has succeeded."""
 
@@ -43,11 +43,11 @@ def describe_changes(session: Session) -> Iterator[Part]:
 def describe_unsettled(session: Session) -> Iterator[Part]:
     """Yield what the answers so far have left to do, if the cluster cannot be read again."""
     yield from (f"- {advice}" for advice in session.partly_done.values())
-    if names := sorted({each.schedule for each in session.offered if each.schedule}):
+    if names := sorted(session.waiting_dependants):
         yield Warn(f'An answer of "done" starts no dependant, so these may still have to run: {", ".join(names)}.')
 
 
-def list_remaining(session: Session, status: StatusForm) -> list[str]:
+def list_remaining(session: Session) -> list[str]:
     """Read the cluster again, because a rerun may have failed, or a colleague may have answered."""
     counts = Counter[tuple[str, str, str]]()
     unconfirmed = find_unconfirmed(session)
@@ -59,28 +59,26 @@ def list_remaining(session: Session, status: StatusForm) -> list[str]:
     for run in session.client.read_history(cancelling):
         if run.run_id not in stuck:
             counts[printed_name(run), "run", "being cancelled; give the worker a minute to confirm that"] += 1
-    backlog = find_backlog(session, with_skips=True)
-    partly_done = {each.run_id for each in session.partly_done}
-    for group in group_by_work(run for run in backlog.runs_in(*RESOLVABLE) if run.run_id not in partly_done):
+    items = list_decisions(session, *RESOLVABLE, brief=True)
+    unanswered = [each for each in items if not (each.count == 1 and each.key in session.partly_done)]
+    for group in group_by_work(unanswered):
         work = work_of(group).name
-        rerun_ids = [run.run_id for run in group if run.state == "Failed" and run.run_id in session.rerun_failures]
-        for run_id in session.report_progress(rerun_ids, "reruns read"):
-            counts[work, "run", _describe_failed_rerun(session, run_id)] += 1
-        if others := len(group) - len(rerun_ids):
-            result = "stopped without a result" if group[0].state == "Quiesced" else group[0].state.lower()
-            counts[work, "run", result] += others
-    for skip in backlog.ranges:
-        counts[schedule_of(skip), "occurrence", "skipped"] += skip.count
-    for each in status.contradicted:
-        if scope.includes(f"{each.namespace}/{each.schedule}"):
-            counts[f"{each.namespace}/{each.schedule or each.task}", "resolution", "contradicted by a worker"] += 1
+        for item in group:
+            noun, what = _describe_item(session, item)
+            counts[item.name if noun == "occurrence" else work, noun, what] += item.count
     counted = [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
-    return [*(f"- {advice}" for advice in session.partly_done.values()), *_list_unexamined(backlog), *counted]
+    return [*(f"- {advice}" for advice in session.partly_done.values()), *counted]
 
 
-def _list_unexamined(backlog: Backlog) -> Iterator[str]:
-    for alike in group_by(backlog.unexamined, lambda each: each.unmarked_command):
-        yield f"- {alike[0].schedule} was not started after work that is done. {alike[0].advise('To run it')}"
+def _describe_item(session: Session, item: DecisionForm) -> tuple[str, str]:
+    """Return a noun and its predicate."""
+    if item.cause == "contradicted":
+        return "resolution", "contradicted by a worker"
+    if item.run_id is None:
+        return "occurrence", "skipped"
+    if item.state == "Failed" and item.run_id in session.rerun_failures:
+        return "run", _describe_failed_rerun(session, item.run_id)
+    return "run", "stopped without a result" if item.state == "Quiesced" else item.state.lower()
 
 
 def _describe_failed_rerun(session: Session, run_id: str) -> str:
@@ -96,7 +94,7 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
     yield ""
     if remaining:
         yield from (Warn("Still needs a person:"), *_first_lines(remaining))
-        yield f"To continue, run `{session.resume_command}` again."
+        yield f"To continue, run `{session.scope.command}` again."
     else:
         yield Good(f"Nothing{session.scope.name and f' in {session.scope.name}'} awaits a decision.")
     is_reported = any(each.name in _ASKED_ABOUT or each.finding.awaits_decision for each in needing_action(status))

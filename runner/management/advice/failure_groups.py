@@ -39,7 +39,7 @@ def group_key(run: Run, attempts: Sequence[Attempt], identifiers: Identifiers) -
     ]
     parts = (
         (run.namespace, run.needs, run.endpoint, run.state, run.reason),
-        (run.run_id if stands_alone else None, run.digest if is_silent_program else None),
+        (run.run_id if stands_alone else None, run.schedule_id if is_silent_program else None),
         (list(dict.fromkeys(endings)), endings[-1:]),
     )
     return sha256(msgspec.json.encode(parts)).hexdigest()[:16]

@@ -167,8 +167,7 @@ def _awaits_upstream(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange
 def _was_blocked(db: sqlite3.Connection, skip: SkipRange) -> bool:
     if skip.blocked_by is None:
         return _was_during_lost_run(db, skip.schedule_id, (skip.first_ms, skip.last_ms))
-    # While the run may still be running, the range goes on growing, and the run itself is the problem.
-    return unsuccessful.was_lost(db, skip.blocked_by) and not _needs_attestation(db, skip.blocked_by)
+    return unsuccessful.was_lost(db, skip.blocked_by)
 
 
 def _was_during_lost_run(db: sqlite3.Connection, schedule_id: str, span: Span) -> bool:

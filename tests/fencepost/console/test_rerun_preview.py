@@ -112,8 +112,22 @@ async def test_a_terminal_counts_the_errors_and_gives_the_caution_once():
     assert f"1 left out (needs --may-have-run and --permanent): {BOUNCE}" in text
     assert text.count("it may have had effects") == 1
     (command,) = re.findall(r"fencepost rerun RUN --as-of \S+", text)
-    await mail.work.cli(command.replace("RUN", re.search(r"job:mail-3 +(\S+)", text)[1]))
+    await mail.work.cli(command.replace("RUN", re.search(r"job:mail-3 +1 +(\S+)", text)[1]))
     assert mail.deliver() == {"mail-3": 1}
+
+
+@pytest.mark.parametrize("command", ["rerun --may-have-run", "resolve --done"])
+async def test_a_preview_gives_each_jobs_group_and_its_id_as_it_was_written(command):
+    mail = Mail(await site_with())
+    errors = {"to ann@example.org": REFUSED, "to zoë/2": AFTER_SENDING, "to bob@example.org": REFUSED}
+    for job_id, error in errors.items():
+        await mail.add_failure(job_id, error)
+    line = f"{command} --namespace demo --dry-run"
+    text = await on_terminal(mail.work, line)
+    groups = dict(re.findall(r"demo/job:(to \S+) +(\d) ", text))
+    assert groups == {"to ann@example.org": "1", "to bob@example.org": "1", "to zoë/2": "2"}
+    assert f"group 2, 1 to {command.split()[0]}: {AFTER_SENDING}" in text
+    assert "group 2 has demo/job:to zoë/2" in (await mail.work.cli(line)).err
 
 
 async def test_a_pipe_keeps_its_output_and_a_command_for_each_run():

@@ -64,7 +64,7 @@ async def test_pages_that_end_at_a_bound_of_the_search_lose_nothing(monkeypatch)
 async def test_states_divide_the_list():
     site, expected = await build_incident()
     parts = [await found(site, state=state) for state in ("Unknown,Cancelling", "Failed,Quiesced,Cancelled", "Skipped")]
-    assert [len(each) for each in parts] == [1, 7, 6]
+    assert [len(each) for each in parts] == [1, 7, 7]
     assert sorted(item for part in parts for item in part) == sorted(expected)
 
 

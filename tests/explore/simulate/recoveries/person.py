@@ -47,6 +47,7 @@ class Person:
         answers = {
             Kind.HOST_GONE: lambda: "yes" if self._hosts[prompt.subjects[0].host].is_gone else "no",
             Kind.STOPPED: lambda: self._hesitate() or self._answer_for_all(prompt, self._has_stopped),
+            Kind.GROUPS: lambda: "answer",
             Kind.DONE: lambda: self._answer_whether_done(prompt),
             Kind.STILL_WANTED: lambda: self._answer_whether_wanted(prompt),
             Kind.NUMBERS: lambda: ",".join(map(str, self._picked)),

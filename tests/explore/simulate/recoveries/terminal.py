@@ -3,13 +3,14 @@
 from typing import NamedTuple
 
 from fencepost.cli.recover.accounts import Account
-from fencepost.cli.recover.backlog import find_backlog, find_unconfirmed
 from fencepost.cli.recover.dialog import Dialog
 from fencepost.cli.recover.session import Scope, Session
 from fencepost.cli.recover.steps import recover
+from fencepost.cli.recover.undecided import find_unconfirmed, list_decisions
 from fencepost.client.sync import RetryPolicy
 from fencepost.cluster.http.auth import Principal
 from fencepost.errors import Exit, Failure
+from fencepost.models.resolutions import RESOLVABLE
 from fencepost.worker.protocol import NotOwner
 from tests.explore.simulate.careless.command_line import CrashingCluster
 from tests.explore.simulate.pairs.interfaces import Interfaces
@@ -81,9 +82,9 @@ class Terminal(Interfaces):
             code = recover(session)
             if code is not Exit.REFUSED:
                 return Ending(code, set(), []) if code is Exit.DONE else None
-            backlog = find_backlog(session, with_skips=True)
-            runs = (*backlog.runs, *find_unconfirmed(session), *session.partly_done)
-            return Ending(code, {each.run_id for each in runs}, backlog.ranges)
+            items = list_decisions(session, *RESOLVABLE)
+            run_ids = {each.run_id for each in (*items, *find_unconfirmed(session))}
+            return Ending(code, run_ids, [each.skip for each in items if each.skip])
 
         self._note(f"$ fencepost recover {scope or ''}")
         return (await self._in_thread(run, Failure)).value

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from fencepost.cli.recover.prompts import Kind
 from fencepost.client.messages import ResponseLost
 from fencepost.errors import Failure, InputError
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
@@ -224,9 +225,22 @@ def test_hundreds_of_failures_take_one_question_for_each_error():
     assert not problems_of_work(site)
 
 
-def test_unrelated_errors_do_not_take_a_question_each():
+def test_many_groups_are_paged_and_never_merged():
     site = failed_mails([f"Error: {'x' * n}" for n in range(30)])
-    assert "30 runs failed" in Person(site.voter, *[""] * 6).summary
+    person = Person(site.voter, "n", "s", "12", *RUN, "")
+    assert [[each.number for each in prompt.subjects] for prompt in person.prompts if prompt.kind is Kind.GROUPS] == [
+        list(range(first, first + 10)) for first in (1, 11, 21)
+    ]
+    assert "29 runs failed" in person.summary
+    assert mails(site) == [11]
+
+
+def test_a_run_of_a_group_can_be_opened_to_read_its_whole_error():
+    errors = ["first line\n" + "detail\n" * 20 + f"{'x' * 400} for {n}: last words" for n in range(5)]
+    site = failed_mails(errors)
+    person = Person(site.voter, "s", "3", "i", *RUN, "", rows=24)
+    assert "".join(f"\n  | {line}" for line in errors[2].splitlines()) in person.screen
+    assert mails(site) == [2]
 
 
 def test_a_group_is_not_rerun_without_its_count():
@@ -351,8 +365,8 @@ def test_manual_runs_of_one_schedule_are_rerun_together_with_their_parameters():
     for region in "abcd":
         site.fail(asyncio.run(site.named("/v1/trigger", params={"region": region}))["run_id"])
         site.clock.now_ms += 1_000
-    assert 'region="c"' in Person(site.voter, *RUN, "4").screen
-    assert [row["state"] for row in asyncio.run(site.get("/v1/runs"))] == ["Pending"] * 4
+    assert 'region="c"' in Person(site.voter, *RUN, "3", "").screen  # the last has other cautions
+    assert sorted(row["state"] for row in asyncio.run(site.get("/v1/runs"))) == ["Failed", *["Pending"] * 3]
 
 
 def test_work_from_before_a_restore_gets_the_override_as_a_command():
@@ -399,14 +413,14 @@ def test_the_run_that_caused_skips_is_described_as_work_for_another_time():
     assert "Quiesced" not in question
 
 
-def test_a_large_group_is_announced_and_sorted_and_offers_a_trial():
+def test_a_large_group_is_sorted_and_offers_a_trial():
     site = new_site()
     for n in range(12, 0, -1):
         job = {"namespace": "demo", "id": f"m{n}", "call": {"task": "mail"}, "retry": {"attempts": 1}}
         site.fail(asyncio.run(site.post("/v1/jobs", job))["run_id"])
         site.clock.now_ms += 1_000
     screen = Person(site.voter, "s", "2", *RUN, "").screen
-    assert screen.index("Reading 12 runs") < screen.index("one to try") < screen.index("Were these 12")
+    assert screen.index("one to try") < screen.index("Were these 12")
     assert mails(site) == [2]
 
 
@@ -483,7 +497,6 @@ def test_a_person_can_wait_for_a_slow_trial():
     site = failed_mails(["SMTPError"] * 12)
     screen = Person(site.voter, "s", "1", *RUN, site.work, "w", *RUN, "11").screen
     assert screen.index("has no result yet") < screen.index("succeeded.") < screen.index("Type 11")
-    assert screen.count("Reading") == 1
     assert mails(site) == list(range(1, 12))
 
 

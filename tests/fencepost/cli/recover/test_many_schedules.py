@@ -1,10 +1,11 @@
 """`fencepost recover` after one outage has failed the schedules of many customers."""
 
 import asyncio
+import re
 
 import pytest
 
-from fencepost.cli.recover import failures, run_reader, session, steps
+from fencepost.cli.recover import session, undecided
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.worker.protocol import Accept
 from tests.support.management import RECOVERY
@@ -131,21 +132,6 @@ def test_a_groups_answer_does_not_run_a_schedule_that_was_paid_by_hand_meanwhile
     assert paid(site) == ([0, 1, 3, 4] if is_last_moment else [])
 
 
-def test_the_first_question_of_a_large_outage_precedes_the_reading_of_the_rest(monkeypatch):
-    monkeypatch.setattr(steps, "MANY_RUNS", 10)
-    monkeypatch.setattr(steps, "FIRST_RUNS", 4)
-    monkeypatch.setattr(session, "PROGRESS_ROWS", 8)
-    site, run_ids = outage(20)
-    requests, before_question = [], []
-    answers = (lambda: before_question.extend(requests), "", *RUN, "16")
-    person = Person(site.voter, *answers, intercept=recorder(requests))
-    assert sum(run_id in each.target for each in before_question for run_id in run_ids) == 4
-    assert not any("schedule=" in each.target for each in before_question)
-    assert "16 of 16 runs read..." in person.screen
-    assert "task pay in demo: 4 runs failed." in person.summary
-    assert len(paid(site)) == 16
-
-
 @pytest.mark.parametrize("required", [True, False])
 def test_a_released_run_is_asked_about_without_listing_the_outage(required):
     site, _ = outage(2)
@@ -155,12 +141,6 @@ def test_a_released_run_is_asked_about_without_listing_the_outage(required):
     person = Person(site.voter, lambda: before_question.extend(requests), "q", intercept=recorder(requests))
     assert "Has it stopped?" in person.screen
     assert not any("outstanding=" in each.target for each in before_question)
-
-
-@pytest.fixture
-def short_status(monkeypatch):
-    """Let the status name only two unhealthy schedules, as it does with a hundred of thousands."""
-    monkeypatch.setattr("fencepost.runner.management.api.status.MAX_LISTED", 2)
 
 
 def varied_outage():
@@ -178,28 +158,16 @@ def varied_outage():
     return site
 
 
-@pytest.mark.usefixtures("short_status")
 @pytest.mark.parametrize("own", [{}, {"own": RECOVERY}])
-def test_failures_that_are_not_outstanding_are_found_without_reading_every_history(own):
-    site, requests = varied_outage(), []
-    summary = Person(site.voter, *["q"] * (not own), intercept=recorder(requests), **own).summary
+def test_failures_that_are_not_outstanding_are_found_too(own):
+    summary = Person(varied_outage().voter, *["q"] * (not own), **own).summary
     assert "task pay in demo: 21 runs failed." in summary
     assert "demo/c15: 2 occurrences skipped." in summary
-    histories = {n for n in range(18) for each in requests if f"schedule=demo%2Fc{n}&" in f"{each.target}&"}
-    assert histories == {0, 1, 14, 15}
-
-
-@pytest.mark.usefixtures("short_status")
-def test_every_history_is_read_if_the_list_of_failed_runs_is_too_long(monkeypatch):
-    monkeypatch.setattr("fencepost.runner.management.api.resources.bulk.MAX_BATCH", 5)
-    monkeypatch.setattr(failures, "HISTORIES_PER_PAGE", 8)
-    assert "task pay in demo: 21 runs failed." in Person(varied_outage().voter, "q").summary
 
 
 @pytest.mark.parametrize("change", [None, "manual run", "failed rerun", "resolution", "edit"])
 def test_a_large_group_is_checked_for_changes_by_the_page(monkeypatch, change):
-    monkeypatch.setattr(run_reader, "MAX_BATCH", 4)
-    monkeypatch.setattr(run_reader, "RUNS_PER_PAGE", 2)
+    monkeypatch.setattr(undecided, "ITEMS_PER_REQUEST", 2)
     site, run_ids = outage(6, idempotent=True, retry={"attempts": 1})  # so that no caution shows a new attempt
     requests = []
 
@@ -217,4 +185,32 @@ def test_a_large_group_is_checked_for_changes_by_the_page(monkeypatch, change):
     person = Person(site.voter, colleague, *RUN, "6", *["q"] * bool(change), intercept=recorder(requests))
     read_again = {n for n, run_id in enumerate(run_ids) for each in requests if f"/runs/{run_id}" in each.target}
     assert ("Your answer was not used" in person.screen) == bool(change)
-    assert (read_again, paid(site)) == (({2}, []) if change else (set(), [0, 1, 2, 3, 4, 5]))
+    assert (read_again, paid(site)) == ({2} if change == "resolution" else set(), [] if change else [0, 1, 2, 3, 4, 5])
+
+
+def failed_jobs(count):
+    site = asyncio.run(site_with())
+    jobs = [{"namespace": "demo", "id": f"m{n}", "call": {"task": "mail"}} for n in range(count)]
+    return site, [fail(site, asyncio.run(site.post("/v1/jobs", job))["run_id"]) for job in jobs]
+
+
+def test_an_outage_takes_no_request_for_each_job_and_its_progress_counts_each_once(monkeypatch):
+    monkeypatch.setattr(session, "PROGRESS_ROWS", 10)
+    site, _ = failed_jobs(30)
+    requests = []
+    person = Person(site.voter, *DONE, "30", intercept=recorder(requests))
+    assert re.findall(r"(\d+) \w+ listed", person.screen) == ["10", "20", "30"]
+    assert (person.code, len(requests) < 30) == (0, True)
+
+
+@pytest.mark.parametrize("rerun", [1, 12])
+def test_jobs_that_fail_again_during_the_question_leave_their_group(rerun):
+    site, run_ids = failed_jobs(30)
+
+    def colleague():
+        for run_id in run_ids[-rerun:]:
+            fail(site, asyncio.run(site.post("/v1/rerun", {"run_id": run_id}))["run_id"], TIMED_OUT)
+
+    person = Person(site.voter, colleague, *RUN, "30", *RUN, str(30 - rerun), *[""] * (rerun == 1))
+    assert "Your answer was not used" in person.screen
+    assert sorted(name for name, _ in site.work()) == sorted(f"job:m{n}" for n in range(30 - rerun))

@@ -10,8 +10,11 @@ from fencepost.cli.terminal import count_rows
 from fencepost.client import api
 from fencepost.client.rerun_preview import count_errors
 from fencepost.errors import InputError
-from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.worker.protocol import Accept
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import run_id as run_id_of
+from fencepost.worker.protocol import Accept, Finish
 from tests.support import incident
 from tests.support.management import RECOVERY
 from tests.support.recovering import ATTEST, DONE, RUN, UNNEEDED, Person, press_ctrl_c, render
@@ -71,8 +74,7 @@ def test_the_dependants_of_work_that_is_done_are_asked_about(how, scope, answers
     assert [name for name, _ in site.work()] == launched
 
 
-def test_a_dependant_is_asked_about_even_if_the_done_work_is_beyond_the_history_that_is_read(monkeypatch):
-    monkeypatch.setattr("fencepost.cli.recover.chains.MAX_HISTORY", 1)
+def test_a_dependant_is_asked_about_even_if_the_done_work_is_not_the_latest():
     site = new_site(schedule("load"), schedule("pay", after="load", required=False))
     site.fail(site.due(1, "load"))
     newer = site.fail(site.due(2, "load"))
@@ -88,8 +90,8 @@ def test_a_dependant_that_gets_no_answer_is_listed_and_asked_about_next_time(how
     person = Person(site.voter, *DONE, ending, scope="demo/load")
     assert person.code != 0
     assert "demo/pay" in person.summary
-    assert "`fencepost recover demo`" in person.summary
-    assert Person(site.voter, *RUN, scope="demo").code == 0
+    assert "`fencepost recover demo/load`" in person.summary
+    assert Person(site.voter, *RUN, scope="demo/load").code == 0
     assert [name for name, _ in site.work()] == ["pay", "mail"]
 
 
@@ -376,3 +378,44 @@ def test_what_a_stuck_cancellation_blocked_is_asked_about_after_its_worker_retur
     site.finish(run_id, succeeded=True)
     assert Person(site.voter, *RUN).code == 0
     assert site.work() == [("payout", 2)]
+
+
+def test_a_dependant_that_is_partly_done_is_not_asked_about_again_or_counted_twice():
+    site = new_site(schedule("load"), schedule("pay", after="load"))
+    site.fail(site.due(1, "load"))
+    site.succeed(trigger(site, "pay"))
+    person = Person(site.voter, "r", "p")
+    assert [name for name, _ in person.asked()] == ["demo/load", "demo/pay"]
+    assert "is partly done" in person.summary
+    assert "occurrence skipped" not in person.summary
+    assert not pending(site)
+
+
+@pytest.mark.parametrize(("answers", "launches"), [(DONE, 0), (UNNEEDED, 0), (RUN, 1)])
+def test_a_resolution_that_a_worker_has_contradicted_is_asked_about(answers, launches):
+    site = new_site()
+    run_id = stopped(site, site.launch(site.due(1)))
+    asyncio.run(site.post("/v1/resolve", {"run_id": run_id, "outcome": "done"}))
+    site.finish(run_id, succeeded=False)
+    assert "1 resolution contradicted by a worker" in Person(site.voter, "").summary
+    person = Person(site.voter, *answers)
+    assert "its worker has since reported that it failed" in person.screen.partition("Was it done? [")[0]
+    assert (person.code, len(site.work())) == (0, launches)
+    assert not asyncio.run(site.get("/v1/status"))["contradicted"]
+
+
+@pytest.mark.parametrize("answers", [DONE, UNNEEDED])
+def test_a_contradicted_skip_is_resolved_again_and_cannot_be_run(answers):
+    site = new_site()
+    site.clock.now_ms = site.at_ms(1) + 1_000
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "the voters are gone"))
+    site.live.machine.clear_caches()
+    site.due(2)
+    asyncio.run(site.named("/v1/resolve/range", **{"from": site.at(1), "to": site.at(1), "outcome": "not_needed"}))
+    lost = run_id_of(queries.head(site.db).cluster_id, site.row().schedule_id, site.at(1), site.at_ms(1))
+    report = Finish(run_id=lost, attempt=1, incarnation="a", ledger="l", succeeded=True, ended_ms=site.at_ms(1))
+    site.live.commit(ReportOp("w1", report))
+    person = Person(site.voter, *answers)
+    assert "its worker has since reported that it succeeded" in person.screen
+    assert "run" not in person.asked()[0][1]
+    assert not asyncio.run(site.get("/v1/status"))["contradicted"]
