@@ -7,7 +7,7 @@ from types import FrameType, TracebackType
 from typing import Final, NamedTuple
 
 _HEADER: Final = "Traceback (most recent call last):\n"
-_MAX_MESSAGE_CHARS: Final = 300
+_MAX_MESSAGE_CHARS: Final = 500
 _MAX_CAUSE_CHARS: Final = 120
 _MAX_SOURCE_CHARS: Final = 100
 _MAX_CANDIDATES: Final = 30

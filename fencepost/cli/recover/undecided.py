@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from fencepost.cli.recover.session import Session
+from fencepost.cli.recover.session import PROGRESS_ROWS, Session
 from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
 from fencepost.errors import Failure
@@ -64,6 +64,8 @@ def refresh_runs(session: Session, items: Sequence[DecisionForm], total: int) ->
     """
     details = {}
     if len(items) > max(ITEMS_PER_REQUEST, total // ITEMS_PER_REQUEST):
+        if total >= PROGRESS_ROWS:
+            session.dialog.show(f"Checking {len(items):,} runs for changes...")
         details = _refresh_by_page(session, items)
     for item in items:
         if item.key not in details and (run := fetch_run(session, item.key)):
@@ -73,7 +75,6 @@ def refresh_runs(session: Session, items: Sequence[DecisionForm], total: int) ->
 
 def _refresh_by_page(session: Session, items: Sequence[DecisionForm]) -> dict[str, ShowForm]:
     """Omit the runs that must be read one at a time."""
-    session.dialog.show(f"Checking {len(items):,} runs for changes...")
     is_brief = all(map(_changes_only_with_revision, items))
     current = {item.key: item for item in list_decisions(session, items[0].state, brief=is_brief)}
     if not is_brief:
