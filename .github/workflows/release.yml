@@ -1,4 +1,4 @@
-# Publishes a tag. docs/internals/releasing.md lists what the repository's owner must set up first.
+# Publishes a tag. deploy/release/README.md lists what the repository's owner must set up first.
 # The two jobs that can publish run no code from the repository or its dependencies.
 name: Release
 

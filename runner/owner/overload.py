@@ -1,4 +1,4 @@
-"""Tracks the namespaces that have more work than the owner can start (docs/internals/fair-scheduling.md).
+"""Tracks the namespaces that have more work than the owner can start (runner/owner/DESIGN.md).
 
 A namespace is *behind* while turns leave some of its due work, *busy* until shortly afterwards, and *overloaded* once
 it has been behind for `OVERLOADED_AFTER_MS`. All others are *quiet*. Times are cluster time.

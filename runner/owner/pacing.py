@@ -1,4 +1,4 @@
-"""Plans a burst no faster than its slots come free (docs/internals/fair-scheduling.md, Large bursts).
+"""Plans a burst no faster than its slots come free (runner/owner/DESIGN.md, Large bursts).
 
 A run that is created and claimed in one command is never stored as Pending, found by a scan and written again.
 """

@@ -1,7 +1,7 @@
 """Chooses the operations that one turn of the owner proposes.
 
 Callers' operations come first, then the owner's own: deadlines, planning, claims and pruning. The budget goes to
-finishing work before starting more, and namespaces share it (docs/internals/fair-scheduling.md). `plan_turn` depends only
+finishing work before starting more, and namespaces share it (runner/owner/DESIGN.md). `plan_turn` depends only
 on its arguments.
 """
 

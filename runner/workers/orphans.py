@@ -1,4 +1,4 @@
-"""Decides which attempts are orphans, and which workers may adopt them (docs/internals/pods.md, Adoption). Pure."""
+"""Decides which attempts are orphans, and which workers may adopt them (worker/engine/pods/PROTOCOL.md, Adoption). Pure."""
 
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt import UNCERTAIN

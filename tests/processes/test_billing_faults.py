@@ -1,6 +1,6 @@
 """examples/billing pays once and in order through faults, on real voters and PostgreSQL.
 
-The provider's statement is the oracle. The only human steps are commands from docs/jobs/billing.md.
+The provider's statement is the oracle. The only human steps are commands from examples/billing/README.md.
 """
 
 import json

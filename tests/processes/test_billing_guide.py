@@ -1,4 +1,4 @@
-"""The code and commands of docs/jobs/billing.md, and the unit tests of its project."""
+"""The code and commands of examples/billing/README.md, and the unit tests of its project."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The code and commands of docs/jobs/transactional-outbox.md, and the unit tests of its project."""
+"""The code and commands of examples/subscriptions/README.md, and the unit tests of its project."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from tests.support.processes import HANG_S, ROOT, free_base_port, wait_for
 pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
 
 EXAMPLE = ROOT / "examples/subscriptions"
-GUIDE = (ROOT / "docs/jobs/transactional-outbox.md").read_text()
+GUIDE = (ROOT / "examples/subscriptions/README.md").read_text()
 PAGING_TEST = """
 import pytest
 

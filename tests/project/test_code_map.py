@@ -27,9 +27,9 @@ def definitions_in(body: list[ast.stmt], above: str = "") -> dict[str, ast.stmt]
     ("page", "at_least"),
     [
         ("CONTRIBUTING.md", 1),
-        ("docs/internals/adding-a-feature.md", 20),
+        ("fencepost/EXTENDING.md", 20),
         ("docs/internals/code-map.md", 20),
-        ("docs/internals/releasing.md", 1),
+        ("deploy/release/README.md", 1),
     ],
 )
 def test_every_entry_point_is_defined_in_its_file(page, at_least) -> None:

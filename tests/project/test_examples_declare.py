@@ -6,7 +6,7 @@ import tomllib
 
 from tests.support.processes import ROOT
 
-PAGES = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
+PAGES = [ROOT / "README.md", *ROOT.glob("examples/*/README.md"), *(ROOT / "docs").rglob("*.md")]
 MONEY = re.compile(r"pay|charge|refund|invoice|ledger")
 
 

@@ -31,8 +31,11 @@ FILES = [
     and not {"__pycache__", "node_modules", "build", "saved"} & set(path.relative_to(ROOT).parts)
 ]
 PAGES = [path for path in FILES if path.suffix == ".md"]
-CITATION = re.compile(r"(?:docs|/usr/share/doc/fencepost)/([\w/-]+\.md)(?:, ([A-Z][^,.:;()\n]*))?")
-URL = re.compile(r"https?://\S+")
+CITATION = re.compile(
+    r"(docs|/usr/share/doc/fencepost|(?<![\w/])(?:runner|worker))/([\w/-]+\.md)(?:, ([A-Z][^,.:;()\n]*))?"
+)
+ELSEWHERE = re.compile(r'https?://\S+|Shipped\("\S+')
+"""A URL, or a page of the previous release."""
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)")
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[^`\s:]*)(?:::[\w.]+)?`")
 
@@ -53,9 +56,9 @@ def anchors(page):
 
 def test_cited_pages_and_headings_exist():
     citations = [
-        (path, ROOT / "docs" / page, heading)
+        (path, ROOT / ("docs" if folder.startswith("/") else folder) / page, heading)
         for path in FILES
-        for page, heading in CITATION.findall(URL.sub("", path.read_text(errors="replace")))
+        for folder, page, heading in CITATION.findall(ELSEWHERE.sub("", path.read_text(errors="replace")))
     ]
     assert {".py", ".service"} <= {path.suffix for path, _, _ in citations}
     broken = [

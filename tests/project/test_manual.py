@@ -29,6 +29,7 @@ GUIDES = "\n".join(
     page.read_text()
     for page in [
         ROOT / "README.md",
+        *ROOT.glob("examples/*/README.md"),
         *(page for part in ("start", "jobs", "operate", "incidents") for page in DOCS.glob(f"{part}/*.md")),
     ]
 )

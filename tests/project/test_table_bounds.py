@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/internals/table-bounds.md"
+PAGE = ROOT / "runner/checkpoint/tables/BOUNDS.md"
 
 
 def created_tables(source):
@@ -17,4 +17,4 @@ def test_every_table_has_a_stated_bound():
     rows = re.findall(r"(?m)^\| `\w+\.db` \| (.+?) \| \w.* \|$", PAGE.read_text())
     stated = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
     assert {"runs", "log", "attempt"} <= created, "the search misses a database"
-    assert created == stated, "state what bounds each table in docs/internals/table-bounds.md"
+    assert created == stated, "state what bounds each table in runner/checkpoint/tables/BOUNDS.md"

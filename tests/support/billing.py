@@ -15,7 +15,7 @@ from tests.processes.test_django import stop_database
 from tests.support.processes import ENVIRON, HANG_S, ROOT
 
 EXAMPLE = ROOT / "examples/billing"
-GUIDE = (ROOT / "docs/jobs/billing.md").read_text()
+GUIDE = (ROOT / "examples/billing/README.md").read_text()
 COMMANDS = re.findall(r"(?m)^\$ (.*)", GUIDE)
 
 

@@ -40,7 +40,7 @@ From version 10, 3 includes a T that a retiming has added to a period; see `tabl
 From version 11 (REPLACED_UPSTREAMS), 3 does not include a T that the replacement of the upstream has left out.
 
 `apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
-function, with the result that they are meant to have. See docs/jobs/dependencies.md, and docs/internals/terms.md.
+function, with the result that they are meant to have. See docs/jobs/dependencies.md, and runner/TERMS.md.
 """
 
 from enum import Enum, auto

@@ -1,6 +1,6 @@
 """The checkpoint's tables: time-ordered keys, no rowid, nothing stored twice that a query can derive in bounded time.
 
-A new table needs a bound in docs/internals/table-bounds.md.
+A new table needs a bound in runner/checkpoint/tables/BOUNDS.md.
 Booleans are 0 and 1, times are Unix milliseconds, and `revision` is the one that last changed the row.
 """
 

@@ -10,7 +10,7 @@ from tests.explore.raft_faults.long_work import LongCommand
 from tests.explore.raft_faults.test_elections import AT_ONCE_S, BY_TIMEOUT_S, successor, undisturbed
 from tests.explore.raft_faults.world import cluster, heal, others
 
-# The figures of docs/internals/failover.md.
+# The figures of runner/FAILOVER.md.
 WINDOW_S = 5.0
 STEP_DOWN_S = 1.7
 

@@ -116,7 +116,7 @@ def _with_observations(world: World, s: State, one: promises.Attempt, at: int) -
     task = s.tasks[at]
     work = "alive" if _may_start(world.ledgers, task) else WORK[task.engine]
     if work == "gone" and len({s.tasks[each].stopping for each in world.holders(s, at) if s.tasks[each].row}) > 1:
-        work = "failed"  # to the holder that never received the stop request (docs/internals/pods.md, Adoption)
+        work = "failed"  # to the holder that never received the stop request (worker/engine/pods/PROTOCOL.md, Adoption)
     permits, n_submissions = len(set(task.permits)), task.submissions
     vouched = one.state == "Quiesced"  # `operators.py` checks each attestation when it is accepted
     return one._replace(permits=permits, submissions=n_submissions, work=work, vouched=vouched)

@@ -1,7 +1,7 @@
 """Voters that are reverted without a restore, and the workers that witness it.
 
 The worker's side is the real `Witness` and `Invocation`, and the owner's is `find_rollback`. A revert voids the other
-invariants, so these are checked instead (docs/internals/failover.md, Rollback detection):
+invariants, so these are checked instead (runner/FAILOVER.md, Rollback detection):
 
 - A ledger never repeats a run that it launched and that did not fail.
 - After a revert of the disks, the first poll of a ledger that consumed a lost permit halts the cluster, unless the

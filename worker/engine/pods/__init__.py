@@ -1,1 +1,1 @@
-"""The Kubernetes pod engine (docs/internals/pods.md)."""
+"""The Kubernetes pod engine (worker/engine/pods/PROTOCOL.md)."""

@@ -114,7 +114,7 @@ def _job_exit_code(pod: Pod) -> int | None:
 
 
 def _has_final_status(pod: Pod) -> bool:
-    """Return whether the kubelet, and not the garbage collector, finished a pod (docs/internals/pods.md).
+    """Return whether the kubelet, and not the garbage collector, finished a pod (worker/engine/pods/PROTOCOL.md).
 
     Only the kubelet reports terminated containers and a stopped sandbox. The sandbox alone proves nothing, because
     it is also reported as not ready before it exists.
