@@ -136,6 +136,9 @@ class FakeNode:
         await self._replication_round()
         return len(self.log.commands) + 1
 
+    async def read_barrier(self) -> int:
+        return await self.barrier()
+
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         await asyncio.sleep(0)
         return query(self.log.db)
