@@ -16,7 +16,7 @@ from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.schedule_spec import Omission
 
 _MAX_SEARCHES: Final = 16
-"""Each passes a whole stretch that one of the calendars omits, such as a weekend."""
+"""How many searches in a row may find nothing. Each passes a stretch that one of the calendars omits, such as a weekend."""
 
 
 class OmittedPeriod(NamedTuple):
@@ -68,13 +68,15 @@ def check_omission(omission: Omission, new: Timing, after_ms: int) -> OmittedPer
 
 
 def find_omitted(old: Timing, new: Timing, per: Per, now_ms: int, after_ms: int) -> Iterator[OmittedPeriod]:
-    """Yield the first periods that replacing `old` by `new` leaves out, oldest first.
+    """Yield the periods that replacing `old` by `new` leaves out, oldest first.
 
     Raises:
         BadExpression: see `occurrences`.
     """
     following = next_run(new, after_ms)
-    for _ in range(_MAX_SEARCHES):
+    searches = 0
+    while searches < _MAX_SEARCHES:
+        searches += 1
         if (former := next_run(old, now_ms)) is None:
             return
         if following is not None and (following.at_ms, new.zone) == (former.at_ms, old.zone):
@@ -84,6 +86,7 @@ def find_omitted(old: Timing, new: Timing, per: Per, now_ms: int, after_ms: int)
         if following is not None and day_of(new, following.at_ms) < dates.first:
             return  # from its first run on, a calendar has all of its times
         if found := check_omission(omission, new, after_ms):
+            searches = 0
             yield found
         if (placed := next_run(_regular(new), span_of(dates, new).end_ms - 1)) is None:
             return

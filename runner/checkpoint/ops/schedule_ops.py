@@ -103,7 +103,7 @@ class Omitted(Struct, frozen=True):
 
     Attributes:
         is_lost: the new calendar's time in it precedes a restore. `omission` has that time instead of the former one.
-        is_kept: an earlier edit left it out. Of the other entries, only the first that holds is stored.
+        is_kept: it is required, or an earlier edit left it out. Of the others, only the first that holds is stored.
     """
 
     schedule: str

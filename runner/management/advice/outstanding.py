@@ -58,7 +58,7 @@ from fencepost.runner.management.advice.repeat_evidence import (
     caution_reasons_of_occurrences,
     caution_reasons_of_run,
 )
-from fencepost.runner.management.advice.rerun_advice import EDITED, describe_later_periods, rerun_action
+from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
 from fencepost.runner.management.advice.surplus import advise_on_free_period, advise_on_surplus
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.due_times import due_ms
@@ -240,9 +240,7 @@ def _advise(commit: Commit, schedule: Schedule, record: Run | SkipRange, is_runn
         return advice_on_hold
     if record.is_delivery:
         return _advise_redelivery(commit, record)
-    advice = _advise_rerun(commit, record, is_running)
-    later_periods = describe_later_periods(schedule, record)
-    return advice._replace(note=_sentences(later_periods and f"It also stands for {later_periods}.", advice.note))
+    return _advise_rerun(commit, record, is_running)
 
 
 def _advise_on_hold(

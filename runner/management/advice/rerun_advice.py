@@ -6,7 +6,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.once import PERIOD_OMITTED
 from fencepost.models.reason_codes import EDITED_SINCE
 from fencepost.models.reasons import ReasonForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, has_earlier_definition
@@ -15,7 +14,6 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.caution import CautionReasons
 from fencepost.runner.management.advice.edit_history import edited_keys
 from fencepost.runner.management.advice.offers import offer
@@ -91,14 +89,3 @@ def _edited_keys(db: sqlite3.Connection, run: Run, schedule: Schedule) -> list[s
         return ["its rule"]  # a notification's target holds its events, so it cannot be compared
     has_same_kind = kind_of(schedule.spec.target) == run.kind
     return ["params"] if has_same_kind else edited_keys(old, schedule.spec.target)
-
-
-def describe_later_periods(schedule: Schedule, run: Run) -> str | None:
-    """Consecutive periods that an edit left out have one item, so whoever closes it must learn of the others."""
-    start_ms = schedule.spec.start_ms
-    if run.reason != PERIOD_OMITTED or start_ms is None or start_ms <= (run.scheduled_for_ms or 0):
-        return None
-    return (
-        f"any later periods before its start, {format_timestamp(start_ms)}, which a rerun leaves undone;"
-        " to run those too, remove `start`, and backfill those that have passed"
-    )

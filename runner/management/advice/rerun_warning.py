@@ -22,7 +22,6 @@ from fencepost.runner.management.advice.repeat_evidence import (
     caution_reasons_of_attempts,
     is_in_doubt,
 )
-from fencepost.runner.management.advice.rerun_advice import describe_later_periods
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
 
@@ -62,13 +61,6 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     if find_block(commit, commit.cache.schedule_of(run), run) is not None:
         warnings = warnings._replace(cannot_start=_PERIOD_IS_HELD)
     return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
-
-
-def omitted_period_warnings(commit: Commit, run_id: str) -> list[str]:
-    """Warn that a success closes the only record of the periods that an edit left out."""
-    run = commit.cache.run(run_id)
-    later_periods = run and describe_later_periods(commit.cache.schedule_of(run), run)
-    return [f"its success closes the item, which also stands for {later_periods}"] if later_periods else []
 
 
 def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> list[str]:

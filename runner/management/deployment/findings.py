@@ -91,6 +91,7 @@ class Code(StrEnum):
     UNSERVED_DEPENDANTS = auto()
 
     # Times
+    UNRECORDED_PERIODS = auto()
     ENDED = auto()
     ENDING_CALENDAR = auto()
     NEWLY_EXCLUDED = auto()
@@ -205,6 +206,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.UNRECORDED_SKIPS: _WARNING,
     Code.UNSERVED_DEPENDANTS: _REFUSAL,
     # Times
+    Code.UNRECORDED_PERIODS: _REFUSAL,
     Code.ENDED: _WARNING,
     Code.ENDING_CALENDAR: _WARNING,
     Code.NEWLY_EXCLUDED: _NOTE,

@@ -85,6 +85,11 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: it no longer runs at {at}, so the required work of {dependants} gets neither a run nor an"
         " outstanding item for that period; to keep that work, apply after {at}, or else do it by hand"
     ),
+    Code.UNRECORDED_PERIODS: (
+        "{schedule}: it leaves out more than {limit} periods of required work, so those from {first} on get neither a"
+        " run nor an outstanding item; if they are not needed, add their dates to `exclude`, or pause the schedule"
+        " with `fencepost disable {schedule} --until TIME` instead"
+    ),
     Code.SHIFTED_TO_CATCH_UP: _SHIFTED_TO_PAST + ", so it is due immediately",
     Code.SHIFTED_AND_MISSED: (
         _SHIFTED_TO_PAST

@@ -142,7 +142,10 @@ def _word_omitted(caution: Caution, offer: Offer | None, restored_ms: int | None
     problem += f": it no longer runs at {caution.old_time}"
     if caution.new_time is not None:
         problem += f", and next runs at {caution.new_time}"
-    outstanding = f"if the work is required, the first of these periods becomes outstanding at {caution.old_time}"
+    outstanding = (
+        f"if the work is required, each of these periods becomes outstanding, the first at {caution.old_time},"
+        " unless you exclude its dates or pause the schedule"
+    )
     if caution.start is not None:
         fix = f"to keep that work, remove `start`, or move it to {caution.start}"
         return _Wording(problem, fix, f"{fix}; otherwise, {outstanding}")

@@ -39,6 +39,15 @@ def outstanding(bank):
     return [(row["scheduled_for"][5:16], row["reason"]) for row in rows]
 
 
+def omitted(*numbers):
+    return [(f"{day}T06:00", "period_omitted") for day in days(*numbers)]
+
+
+def run_all_items(bank):
+    for each in bank.outstanding():
+        bank.paste(f"`{command_of(each)}`")
+
+
 def days(*numbers):
     return [f"01-{day:02}" for day in numbers]
 
@@ -46,7 +55,7 @@ def days(*numbers):
 # Periods without a run
 
 
-def test_a_later_start_names_every_day_and_makes_the_first_outstanding_from_its_former_time(bank):
+def test_a_later_start_names_every_day_and_makes_each_outstanding_from_its_former_time(bank):
     begin(bank, "01-02T12:00", payment(EARLY))
     delayed = payment(EARLY, **FROM_THE_6TH)
     assert "2026-01-03 to 2026-01-05" in bank.refused(file=[delayed], options="--strict")
@@ -57,39 +66,48 @@ def test_a_later_start_names_every_day_and_makes_the_first_outstanding_from_its_
     bank.run_until("01-03T06:00")
     assert outstanding(bank) == [("01-03T06:00", "period_omitted")]
     assert bank.run_until("01-06T12:00") == days(1, 2, 6)
-    bank.paste(bank.alert())
-    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3, 6), [])
+    run_all_items(bank)
+    assert (sorted(bank.dates), outstanding(bank)) == (days(*range(1, 7)), [])
+
+
+@pytest.mark.parametrize("once", [DAILY, None])
+def test_a_start_that_leaves_out_more_days_than_can_be_recorded_is_refused(bank, once):
+    begin(bank, "01-02T12:00", payment(EARLY, once))
+    too_late = payment(EARLY, once, start="2026-04-14T00:00:00Z")
+    assert "those from 2026-04-13 on get neither a run nor an outstanding item" in bank.refused(file=[too_late])
+    bank.deploy(file=[too_late | {"exclude": ["2026-04-13"]}])
+    bank.advance(hour_of("2026-04-14T00:00Z"))
+    assert len(json.loads(bank.cli("runs --outstanding --json --limit 200"))) == 100
 
 
 @pytest.mark.parametrize("step", ["daily", "in_one_plan"])
-def test_each_of_several_later_starts_makes_its_own_first_day_outstanding(bank, step):
+def test_each_of_several_later_starts_makes_its_own_days_outstanding(bank, step):
     begin(bank, "01-02T12:00", payment(EARLY))
     for first, start in [(3, 5), (5, 7), (7, 9)]:
         warning = bank.deploy(file=[payment(EARLY, start=f"2026-01-0{start}T00:00:00Z")])
-        assert f"becomes outstanding at 2026-01-0{first}T06:00" in warning
+        assert f"becomes outstanding, the first at 2026-01-0{first}T06:00" in warning
     if step == "daily":
         bank.run_until("01-05T06:00")
-        assert sorted(outstanding(bank)) == [(f"{day}T06:00", "period_omitted") for day in days(3, 5)]
+        assert sorted(outstanding(bank)) == omitted(3, 4, 5)
     bank.advance(hour_of("2026-01-08T12:00Z"))
-    assert sorted(outstanding(bank)) == [(f"{day}T06:00", "period_omitted") for day in days(3, 5, 7)]
-    for each in bank.outstanding():
-        bank.paste(f"`{command_of(each)}`")
-    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3, 5, 7), [])
+    assert sorted(outstanding(bank)) == omitted(*range(3, 9))
+    run_all_items(bank)
+    assert (sorted(bank.dates), outstanding(bank)) == (days(*range(1, 9)), [])
 
 
 @pytest.mark.parametrize(
     ("later", "items"),
     [
-        (payment(EARLY, start="2026-01-05T00:00:00Z"), days(3)),
-        (payment(EARLY, start="2026-01-08T00:00:00Z", exclude=["2026-01-03"]), days(6)),
+        (payment(EARLY, start="2026-01-05T00:00:00Z"), omitted(3, 4)),
+        (payment(EARLY, start="2026-01-08T00:00:00Z", exclude=["2026-01-03"]), omitted(4, 5, 6, 7)),
     ],
 )
-def test_a_third_edit_reviews_both_omitted_days(bank, later, items):
+def test_a_third_edit_reviews_all_omitted_days(bank, later, items):
     begin(bank, "01-02T12:00", payment(EARLY))
     for entry in (payment(EARLY, **FROM_THE_6TH), payment(EARLY, start="2026-01-08T00:00:00Z"), later):
         bank.deploy(file=[entry])
     bank.run_until("01-09T12:00")
-    assert outstanding(bank) == [(f"{day}T06:00", "period_omitted") for day in items]
+    assert outstanding(bank) == items
 
 
 def test_two_omitted_days_that_become_one_week_leave_one_item(bank):
@@ -136,7 +154,7 @@ def test_the_day_is_outstanding_whatever_else_the_edit_changes(bank, change):
     begin(bank, "01-02T12:00", payment(EARLY))
     bank.deploy(file=[payment(EARLY, **FROM_THE_6TH) | change])
     bank.run_until("01-04T12:00")
-    assert outstanding(bank) == [("01-03T06:00", "period_omitted")]
+    assert outstanding(bank) == omitted(3, 4)
 
 
 @pytest.mark.parametrize("is_pruned_first", [False, True])
@@ -251,7 +269,7 @@ def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
     assert "2026-01-03 to 2026-01-05" in bank.deploy(
         file=[hourly("tick", cron=EARLY, required=False, **FROM_THE_6TH)], options="--force"
     )
-    bank.run_until("01-04T12:00")
+    bank.run_until("01-03T12:00")
     bank.paste(bank.alert())
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
 

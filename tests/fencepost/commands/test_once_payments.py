@@ -142,14 +142,14 @@ def test_the_advice_for_a_monthly_payment_in_a_new_zone_pays_each_month_once(ban
     assert (bank.run_until("03-01T13:00"), bank.outstanding()) == (["02-01", "03-01"], [])
 
 
-def test_a_start_next_week_names_the_days_that_it_drops_and_keeps_the_first(bank):
+def test_a_start_next_week_names_the_days_that_it_drops_and_keeps_each(bank):
     bank.start_with([payment("0 9 * * *")], "01-06T12:00")
     delayed = payment("0 10 * * *", start="2026-01-12")
     assert "2026-01-07" in bank.refused(file=[delayed], options=STRICT)
     bank.deploy(file=[delayed], options=PLAIN)
     assert bank.run_until("01-12T12:00") == [*days(1, 6), "01-12"]
-    bank.run_outstanding()
-    assert (bank.run_until("01-12T13:00"), bank.outstanding()) == ([*days(1, 7), "01-12"], [])
+    bank.paste(bank.cli("runs --outstanding"))
+    assert (bank.run_until("01-12T13:00"), bank.outstanding()) == (days(1, 12), [])
 
 
 @pytest.mark.parametrize("has_load", [False, True])

@@ -1,6 +1,5 @@
 """An edit that leaves a required period without a run makes it outstanding. 25 April 2027 is a Sunday."""
 
-import json
 import re
 from datetime import UTC, datetime
 
@@ -103,19 +102,42 @@ def test_a_month_that_the_edit_omits_on_purpose_is_excused(office, once, keys):
 
 
 @EITHER
-def test_the_months_before_a_later_start_make_one_item(office, once):
+@pytest.mark.parametrize(
+    "command",
+    [
+        "rerun --namespace hr --outstanding",
+        "backfill hr/payroll --from 2027-04-01T00:00:00Z --to 2027-07-31T00:00:00Z --include-skipped",
+    ],
+    ids=["rerun", "backfill"],
+)
+def test_each_month_before_a_later_start_is_paid_or_outstanding(office, once, command):
     office.deploy(payroll(20, **once))
     office.live_until(4, 10)
     assert "no run is left for 2027-04-01 to 2027-06-30" in office.deploy(payroll(20, start="2027-07-01", **once))
     office.live_until(7, 31)
-    assert (office.done["pay"], office.outstanding()) == ([7], OMITTED)
-    (row,) = json.loads(office.cli("runs --outstanding --json"))
-    assert "before its start, 2027-07-01" in row["outstanding"]["note"]
-    assert "remove `start`, and backfill" in run_first_item(office)
-    office.deploy(payroll(20, **once))
-    office.cli("backfill hr/payroll --from 2027-05-01T00:00:00Z --to 2027-07-31T00:00:00Z")
+    assert (office.done["pay"], office.outstanding()) == ([7], OMITTED * 3)
+    run_first_item(office)
     office.live_until(8, 1)
+    assert (office.done["pay"], office.outstanding()) == ([7, 4], OMITTED * 2)
+    office.cli(command)
+    office.live_until(8, 2)
     assert (sorted(office.done["pay"]), office.outstanding()) == ([4, 5, 6, 7], [])
+
+
+@EITHER
+@pytest.mark.parametrize(
+    ("keys", "paid", "items"),
+    [({"start": "2027-06-01"}, [6, 7], 2), ({"start": "2027-08-01"}, [], 4), ({"exclude": ["2027-05-20"]}, [7], 2)],
+    ids=["sooner", "later", "excluded"],
+)
+def test_a_further_edit_reviews_each_month_that_is_still_to_come(office, once, keys, paid, items):
+    delayed = payroll(20, start="2027-07-01", **once)
+    office.deploy(payroll(20, **once))
+    office.deploy(delayed)
+    office.live_until(4, 25)
+    office.deploy(delayed | keys)
+    office.live_until(7, 31)
+    assert (office.done["pay"], office.outstanding()) == (paid, OMITTED * items)
 
 
 @EITHER

@@ -1,6 +1,6 @@
-"""Keeps the first period that each edit left without an occurrence, and records it when its former time has come.
+"""Keeps the periods that edits left without an occurrence, and records each when its former time has come.
 
-The owner finds that period, because it needs both calendars. It reviews the stored ones at each later edit.
+The owner finds those periods, because it needs both calendars. It reviews the stored ones at each later edit.
 """
 
 from collections.abc import Iterable, Sequence
@@ -27,11 +27,11 @@ from fencepost.runner.schedule_spec import Omission
 MAX_NEIGHBOURS: Final = 8
 """How many of the newest records are searched for one of the omitted period."""
 MAX_STORED: Final = 100
-"""How many omitted periods of one schedule can wait for their former times. Each edit adds at most one."""
+"""How many omitted periods of one schedule can wait for their former times."""
 
 
 def select_omitted(reviewed: Iterable[Omitted], now_ms: int) -> dict[str, list[Omitted]]:
-    """Return each schedule's periods to store, oldest first: those of earlier edits, and the first of this one."""
+    """Return each schedule's periods to store, oldest first: those that are kept, and the first of the others."""
     selected: dict[str, list[Omitted]] = {}
     for candidate in reviewed:
         if not candidate.holds_at(now_ms):

@@ -62,7 +62,6 @@ from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget, IsS
 from fencepost.runner.management.advice.repeat_evidence import examine_run
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.advice.rerun_warning import (
-    omitted_period_warnings,
     rerun_warnings,
     unmarked_rerun_warnings,
 )
@@ -187,7 +186,7 @@ def _rerun_with_warnings(
         review_refusal=lambda _db, refusal, _fleet: with_retry_time(refusal, retry_at),
     )
     warnings = rerun_warnings(commit, op, diagnose)
-    sentences = warnings.sentences() + omitted_period_warnings(commit, op.run_id)
+    sentences = warnings.sentences()
     if not op.mark:
         sentences += unmarked_rerun_warnings(commit, op.run_id, is_retry=is_retry)
     fields = {"warnings": sentences, "dependants": warnings.dependants}

@@ -57,6 +57,7 @@ class OnceEdit:
         has_dependants: other schedules run after one of `formers`.
         replaced: the periods that a former `once` still guards.
         last_days: the local date of the last occurrence of each of `formers`, and of `row` if it returns.
+        is_required: it is required, or leads to required work.
         has_required_gap: another check has found required work that is left out, and that nothing would record.
     """
 
@@ -71,6 +72,7 @@ class OnceEdit:
     has_dependants: bool
     replaced: Sequence[Replaced]
     last_days: Sequence[date]
+    is_required: bool
     has_required_gap: bool
 
     def holding(self, once: Once, day: date) -> Holding:
@@ -151,7 +153,8 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
     dependants = _known_dependants(context, spec)
     rows = _former_rows(context, spec) or _pruned_starts(context, [each for _, each in dependants])
     pers = [member.once.per for member in once_chains.members_from(context, spec)] + [per for per, _ in dependants]
-    has_required_gap = spec.qualified_name in with_gaps and _is_required(context, spec)
+    is_required = _is_required(context, spec, [row] if row else rows)
+    has_required_gap = is_required and row is not None and spec.qualified_name in with_gaps
     if (
         spec.shadow
         or not rows
@@ -191,18 +194,17 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
         has_dependants,
         replaced,
         list(filter(None, last_days)),
+        is_required,
         has_required_gap,
     )
 
 
-def _is_required(context: Context, spec: ScheduleSpec) -> bool:
-    row = context.plan.rows.get(spec.full_name)
-    if row is None:
-        return False
-    if spec.is_required or has_required_dependant(context.commit, row):
+def _is_required(context: Context, spec: ScheduleSpec, rows: Sequence[Schedule]) -> bool:
+    if spec.is_required or any(has_required_dependant(context.commit, row) for row in rows):
         return True
     # A removed schedule has no stored dependants. Only a dependant can be part of a cycle.
-    waiting = [] if row.deleted_ms is None or isinstance(spec.trigger, After) else [spec]
+    is_stored = context.plan.live_row(spec) is not None
+    waiting = [] if is_stored or isinstance(spec.trigger, After) else [spec]
     while waiting:
         dependants = context.declared_dependants.get(waiting.pop().full_name, ())
         if any(each.is_required for each in dependants):

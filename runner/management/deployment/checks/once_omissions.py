@@ -19,6 +19,7 @@ from fencepost.runner.calendar.omitted_periods import (
     last_omitted_day,
 )
 from fencepost.runner.calendar.periods import Unit, unit_of
+from fencepost.runner.checkpoint.apply.once.omissions import MAX_STORED
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
@@ -34,7 +35,10 @@ from fencepost.runner.planning.replanning import replan
 from fencepost.runner.schedule_spec import After, Moves, Omission
 
 _CANDIDATES: Final = 3
-"""The first may have had its occurrence, and the former time of the second may pass before the commit."""
+"""How many periods can be the first one that is left out.
+
+The first may have had its occurrence, and the former time of the second may pass before the commit.
+"""
 _GAPS: Final = frozenset({Code.SKIPPED_PERIOD, Code.SKIPPED_DATE})
 
 
@@ -97,10 +101,14 @@ def check_omissions(edit: OnceEdit, reported: Sequence[Finding], commit: Commit)
             if edit.has_required_gap and any(each.from_ms <= edit.now_ms for each in found):
                 # Their advice to do the work by hand would repeat it when the item is run.
                 findings = [each for each in findings if not _is_unrecorded_gap(each)]
-            findings += _warn(edit, former, found, tuple(findings))
+            findings += _warn(edit, former, found[:_CANDIDATES], tuple(findings))
             break
     periods.sort(key=lambda each: each.omission.at_ms)
-    return OmissionReview(findings, [replace(_to_store(edit, each), is_kept=each in kept) for each in periods])
+    if edit.is_required and len(periods) > MAX_STORED and commit.has(Feature.SETTLED_REPEATS):
+        facts = {"limit": MAX_STORED, "first": str(periods[MAX_STORED].dates.first)}
+        findings.append(Finding(Code.UNRECORDED_PERIODS, edit.spec.qualified_name, facts))
+    omitted = [replace(_to_store(edit, each), is_kept=edit.is_required or each in kept) for each in periods]
+    return OmissionReview(findings, omitted)
 
 
 def _without_unshifted(edit: OnceEdit, head: Head) -> OnceEdit:
@@ -162,7 +170,8 @@ def _newly_omitted(edit: OnceEdit, former: Former) -> list[OmittedPeriod]:
     per = _compared_per(edit, former)
     if per is None or former.row.spec.shadow or former.row.reached_max_runs:
         return []
-    found = islice(find_omitted(old, new, per, former.passed_ms, edit.calendar.after_ms), _CANDIDATES)
+    limit = _CANDIDATES + (MAX_STORED if edit.is_required else 0)
+    found = islice(find_omitted(old, new, per, former.passed_ms, edit.calendar.after_ms), limit)
     return [each for each in found if not _has_had_occurrence(edit, each)]
 
 

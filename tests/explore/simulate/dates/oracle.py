@@ -60,10 +60,6 @@ class Oracle:
         """Record that an apply has warned of the periods from that of `first` until before that of `until`."""
         self._announced_losses.update(self._periods(self.period_of(first), self.period_of(until)))
 
-    def may_lose_after(self, first, until):
-        """Like `may_lose`, for consecutive periods that have one item. The first must be paid or outstanding."""
-        self._announced_losses.update(self._periods(self.period_of(first), self.period_of(until))[1:])
-
     def check(self, until, outstanding):
         """Account for the periods from the first payment until before that of `until`, given local times."""
         if not self.paid:

@@ -43,7 +43,7 @@ class DateScenario(Deployment):
     async def _set_up(self):
         self._working = asyncio.create_task(DatedWorker(self.cluster, self.oracle, self.note).run())
         self._start = self._root = None
-        self._zones, self._omitted = [], {}
+        self._zones, self._omitting_zones = [], {}
 
     async def _finish(self):
         if self._root is not None:  # a shrunk plan may lack its first step
@@ -66,8 +66,9 @@ class DateScenario(Deployment):
 
     def _local_times_of(self, row):
         """Return the times of a skipped range in the zone that a surplus occurrence had."""
-        if row["reason"] == "period_omitted":  # the warning named its date, which may be in an earlier zone
-            return [self._omitted[row["scheduled_for"]]]
+        if row["reason"] == "period_omitted":  # it has the zone from before the edit that left it out
+            at = datetime.fromisoformat(row["scheduled_for"])
+            return [at.astimezone(self._omitting_zones[max(first for first in self._omitting_zones if first <= at)])]
         times = map(datetime.fromisoformat, {row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]})
         return [at.astimezone(next(zone for since, zone in reversed(self._zones) if since < at)) for at in times]
 
@@ -142,8 +143,7 @@ class DateScenario(Deployment):
         old_time, new_time = (datetime.fromisoformat(caution[key]) for key in ("old_time", "new_time"))
         (_, old_zone), (_, new_zone) = self._zones[-2:]
         if caution["kind"] == "omitted_period":
-            first = self._omitted[caution["old_time"]] = old_time.astimezone(old_zone)
-            self.oracle.may_lose_after(first, new_time.astimezone(new_zone))
+            self._omitting_zones[old_time] = old_zone
         is_delay = caution["kind"] == "skipped_period" and "start" in caution
         if caution["kind"] == "skipped_date" or is_delay or (caution["kind"] == "skipped_period" and is_ignored):
             self.oracle.may_lose(old_time.astimezone(old_zone), new_time.astimezone(new_zone))
