@@ -11,7 +11,7 @@ from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
 from fencepost.models.wording import abbreviate, plural, printable
-from fencepost.worker.protocol.declarations import MAX_DECLARED
+from fencepost.worker.protocol.declarations import MAX_CHECKED, MAX_DECLARED
 
 QUOTA_WARNING: Final = 0.8
 _NEW_ALERTS_VERSION: Final = 12
@@ -287,7 +287,8 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="namespace",
     cause="Every connected worker of a credential has imported a `fencepost.schedule(...)` that nobody has ever applied,"
-    f" so it does not run. Each worker reports its first {MAX_DECLARED:,} declarations.",
+    f" so it does not run. Each worker reports its first {MAX_DECLARED:,} declarations, and only the first"
+    f" {MAX_CHECKED:,} of all workers together are checked.",
     next_step="Run `fencepost apply --tasks MODULE`. To keep a schedule from running in this cluster, apply it with"
     " `enabled=False`.",
     notify_after_s=DEPLOYMENT_S,

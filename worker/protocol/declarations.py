@@ -6,6 +6,7 @@ from typing import Annotated, Final, Self
 from msgspec import Meta, Struct
 
 MAX_DECLARED: Final = 1_000
+MAX_CHECKED: Final = 5 * MAX_DECLARED
 _MAX_MODULES: Final = 20
 _MAX_CHARS: Final = 200
 _Name = Annotated[str, Meta(max_length=_MAX_CHARS)]

@@ -38,6 +38,7 @@ from fencepost.runner.management.advice.caution import CautionReasons, Evidence,
 from fencepost.runner.management.advice.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.edit_history import edits_since, removal_ms
 from fencepost.runner.management.advice.manual_params import have_other_params
+from fencepost.runner.management.advice.manual_period import ManualPeriod
 from fencepost.runner.management.advice.same_work import find_same_work
 from fencepost.runner.management.advice.waiting_occurrences import find_awaited_run
 from fencepost.runner.management.forms import lost_work
@@ -219,8 +220,29 @@ def is_in_doubt(commit: Commit, run: Run) -> bool:
 
 
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
-    """Return whether a bulk rerun passes over a run, because it is not idempotent and may have had an effect."""
-    return is_harmful_to_repeat(commit, run) and bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
+    """Return whether a bulk rerun passes over a run, because it is not idempotent and its work may be done."""
+    if not is_harmful_to_repeat(commit, run):
+        return False
+    if _cached_effects(commit, run, commit.cache.attempts(run.run_id)):
+        return True
+    return find_making_up_run(commit, run) is not None
+
+
+def find_making_up_run(commit: Commit, run: Run) -> Run | None:
+    """Return a manual run that has succeeded since a run was created, with its period and its parameters.
+
+    Under `once` there is none, because such a success settles the run.
+    """
+    db, schedule = commit.cache.db, commit.cache.schedule_of(run)  # a flush would evict the finished runs
+    if run.is_job or run.is_notification or schedule.spec.once:
+        return None
+    successes = (each for each in nearby_runs.manual(db, run.schedule_id, run.created_ms) if each.is_success)
+    for manual in _runs(db, (each.run_id for each in successes if each.run_id != run.run_id)):
+        period = ManualPeriod(db, schedule, manual)
+        has_period = period.has_calendar and period.may_do_work_of(period.time_of_run(run))
+        if has_period and not have_other_params(db, run, manual):
+            return manual
+    return None
 
 
 def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:

@@ -9,6 +9,7 @@ from fencepost.models.common import ActionForm
 from fencepost.models.reasons import ReasonForm
 from fencepost.models.runs import DEFINITION_CHANGED, DependantForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, edited_target, has_earlier_definition
+from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
@@ -20,9 +21,12 @@ from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import (
     caution_reasons_besides_attempts,
     caution_reasons_of_attempts,
+    find_making_up_run,
+    is_harmful_to_repeat,
     is_in_doubt,
 )
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
+from fencepost.runner.management.forms.advice import Advice
 from fencepost.worker.protocol import Target
 
 _PERIOD_IS_HELD: Final = (
@@ -61,6 +65,21 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     if find_block(commit, commit.cache.schedule_of(run), run) is not None:
         warnings = warnings._replace(cannot_start=_PERIOD_IS_HELD)
     return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
+
+
+def explain_repeat_of_manual_run(commit: Commit, op: Rerun) -> Advice | None:
+    """Return why a rerun is refused that would start before anyone read its warning. A mark shows that someone has."""
+    run = commit.cache.run(op.run_id)
+    if run is None or op.mark or op.succeeded or not is_harmful_to_repeat(commit, run):
+        return None
+    manual = find_making_up_run(commit, run)
+    if manual is None or check_rerun(commit, op) is not None:
+        return None
+    return Advice(
+        f"manual run {manual.run_id} has succeeded in the same period, so this would probably repeat its work",
+        "if it has done this work, run {}; otherwise rerun with --succeeded (succeeded=True in Python)",
+        f"fencepost resolve {run.run_id} --done --because TEXT",
+    )
 
 
 def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> list[str]:

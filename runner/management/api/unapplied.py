@@ -4,7 +4,6 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Final
 
 from fencepost.models.conditions import UnappliedForm
 from fencepost.models.wording import MAX_NAMED
@@ -12,9 +11,7 @@ from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.management.api.ports import Contact
 from fencepost.runner.schedule_spec import FullName
 from fencepost.runner.workers.registry import credential_of
-from fencepost.worker.protocol.declarations import MAX_DECLARED, Declarations
-
-MAX_CHECKED: Final = 5 * MAX_DECLARED
+from fencepost.worker.protocol.declarations import MAX_CHECKED, Declarations
 
 
 def unapplied_forms(db: sqlite3.Connection, connected: Iterable[Contact]) -> Iterator[UnappliedForm]:

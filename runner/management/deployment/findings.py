@@ -89,6 +89,7 @@ class Code(StrEnum):
     UNRECORDED_REQUIRED_WORK = auto()
     UNRECORDED_SKIPS = auto()
     UNSERVED_DEPENDANTS = auto()
+    NEEDED_REPEAT = auto()
 
     # Times
     UNRECORDED_PERIODS = auto()
@@ -205,6 +206,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.UNRECORDED_REQUIRED_WORK: _REFUSAL,
     Code.UNRECORDED_SKIPS: _WARNING,
     Code.UNSERVED_DEPENDANTS: _REFUSAL,
+    Code.NEEDED_REPEAT: _NOTE,
     # Times
     Code.UNRECORDED_PERIODS: _REFUSAL,
     Code.ENDED: _WARNING,

@@ -53,6 +53,7 @@ from fencepost.runner.management.deployment.checks.retiming import (
     Retiming,
     check_retiming,
     read_retiming,
+    skips_for_lost_history,
     with_end_of_pause,
 )
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
@@ -373,10 +374,13 @@ def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) ->
 
 def _read_retimed(report: Report, spec: ScheduleSpec) -> _Retimed | None:
     context = report.context
+    read = partial(read_retiming, context.commit, spec, context.plan, context.declared)
     withdrawn = withdrawals.find_withdrawals(context, spec)
+    retiming = read({each.at_ms for each in withdrawn})
+    if withdrawn and retiming is not None and skips_for_lost_history(retiming, context.commit.head):
+        withdrawn, retiming = [], read()  # the new occurrence would not run, so the items stay
     report.withdrawals += withdrawn
     report.add(withdrawals.note_withdrawal(spec, each) for each in withdrawn)
-    retiming = read_retiming(context.commit, spec, context.plan, context.declared, {each.at_ms for each in withdrawn})
     if retiming is None:
         return None
     report.add(unserved_dependants.check_unserved_dependants(context, retiming))

@@ -83,7 +83,12 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     ),
     Code.UNSERVED_DEPENDANTS: (
         "{schedule}: it no longer runs at {at}, so the required work of {dependants} gets neither a run nor an"
-        " outstanding item for that period; to keep that work, apply after {at}, or else do it by hand"
+        " outstanding item for that period; to keep that work, first run `fencepost trigger {first}`, or apply after {at};"
+        " after a forced apply, do it by hand"
+    ),
+    Code.NEEDED_REPEAT: (
+        "{schedule}: its earlier run in this period did not start the required work of {dependants}; before you leave"
+        " out {at} with `start`, run `fencepost trigger {first}`, unless you already have"
     ),
     Code.UNRECORDED_PERIODS: (
         "{schedule}: it leaves out more than {limit} periods of required work, so those from {first} on get neither a"
@@ -130,7 +135,7 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     ),
     Code.PERIOD_WITHDRAWN: "{schedule}: {at} is no longer outstanding, because its period now runs at {due}",
     Code.SETTLED_REPEAT: (
-        "{schedule}: {payers} will skip {times}, because that period already has its run. {next};"
+        "{schedule}: {payers} will skip {times}, because that period {state}. {next};"
         " if you want that work done again, use `fencepost trigger`"
     ),
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",

@@ -79,20 +79,20 @@ def test_an_early_trigger_that_is_lost_leaves_its_day_outstanding():
     assert counts_of(plan)["due periods: outstanding"] == 1
 
 
-def test_the_first_day_that_a_start_leaves_out_is_outstanding():
+def test_each_day_that_a_start_leaves_out_is_outstanding():
     counts = counts_of(daily((7, "edit", {"start_in_hours": 60})))
-    assert (counts["omitted periods: outstanding"], counts["omitted periods: named in a warning"]) == (1, 2)
+    assert (counts["omitted periods: outstanding"], counts["omitted periods: named in a warning"]) == (3, 0)
 
 
-def test_each_of_two_starts_makes_its_first_day_outstanding():
+def test_each_of_two_starts_makes_its_days_outstanding():
     counts = counts_of(daily((7, "edit", {"start_in_hours": 60}), (8, "edit", {"start_in_hours": 108})))
-    assert counts["omitted periods: outstanding"] == 2
+    assert counts["omitted periods: outstanding"] == 5
 
 
-def test_a_day_that_regained_its_occurrence_is_only_named_when_a_later_start_leaves_it_out():
+def test_a_day_that_regained_its_occurrence_is_outstanding_when_a_later_start_leaves_it_out():
     edits = {"hour": 17, "start_in_hours": 60}, {"hour": 17}, {"start_in_hours": 60}
     counts = counts_of(daily(*((-8, "edit", each) for each in edits), hour=5))
-    assert counts["omitted periods: outstanding"] == 1
+    assert counts["omitted periods: outstanding"] == 5
 
 
 @pytest.mark.parametrize("rename", [{}, {"rename": ["load", "pruned"]}])

@@ -244,15 +244,48 @@ def test_the_rerun_of_yesterday_names_both_dates_and_its_warnings_lose_nothing()
     assert sorted(shop.paid) == [0, 1]
 
 
-def test_a_rerun_after_a_manual_run_of_the_same_date_can_be_withdrawn():
-    shop = Shop()
+def fail_and_trigger(shop, options=""):
+    """Return the ID of day 0's failure, once a manual run has succeeded after it."""
     shop.failing.add("pay")
     shop.go_to(0, 10)
     (failed,) = shop.outstanding()
-    shop.cli("trigger shop/pay")
+    shop.cli(f"trigger shop/pay {options}")
     shop.go_to(0, 11)
-    shop.paste(shop.cli(f"rerun {failed.run_id}").partition("--pending`")[0] + "--pending`")
-    assert shop.paid_until(0) == [0]
+    return failed.run_id
+
+
+@pytest.mark.parametrize("is_dependant", [False, True])
+@pytest.mark.parametrize("options", ["", "--force --because 'it failed'"])
+def test_a_rerun_after_a_manual_run_of_the_same_date_is_refused(is_dependant, options):
+    shop = Shop(is_dependant=is_dependant)
+    run_id = fail_and_trigger(shop, options)
+    with pytest.raises(fencepost.Refused, match="would probably repeat its work") as refusal:
+        shop.client.rerun(run_id)
+    assert refusal.value.code == "repeats_manual_run"
+    shop.paste(str(refusal.value))
+    assert (shop.paid_until(0), shop.outstanding()) == ([0], [])
+
+
+@pytest.mark.parametrize("way", ["override", "mark", "idempotent", "other parameters"])
+def test_that_rerun_is_accepted_if_it_is_deliberate_or_repeats_no_payment(way):
+    shop = Shop(idempotent=way == "idempotent", retry={"attempts": 1}, params={"account": {"default": "all"}})
+    run_id = fail_and_trigger(shop, "--param account=7" if way == "other parameters" else "")
+    marked = re.search(r"fencepost rerun .*", shop.cli("runs --outstanding"))[0]
+    shop.cli({"mark": marked, "override": f"rerun {run_id} --succeeded --because unpaid"}.get(way, f"rerun {run_id}"))
+    assert (shop.paid_until(0), shop.outstanding()) == ([0, 0], [])
+
+
+def test_a_bulk_rerun_passes_over_a_run_that_never_started_if_a_manual_run_has_made_up_for_it():
+    shop = Shop()
+    shop.go_to(0, 1)
+    shop.cli("trigger shop/pay")
+    (waiting,) = shop.client.runs(state="Pending")
+    shop.cli(f"cancel {waiting.run_id}")
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 2)
+    assert "--may-have-run" in shop.cli("rerun --namespace shop --state Cancelled")
+    shop.go_to(0, 3)
+    assert shop.paid == [0]
 
 
 @pytest.mark.parametrize(

@@ -537,6 +537,31 @@ def test_an_edit_is_accepted_if_a_new_dependant_loses_no_required_day_or_it_is_f
     assert ("do it by hand" in output) == (case == "forced")
 
 
+@pytest.mark.parametrize("is_added_first", [False, True])
+@pytest.mark.parametrize("once", [DAILY, None])
+def test_moving_back_is_accepted_once_the_new_dependant_is_triggered_as_advised(bank, once, is_added_first):
+    report = hourly("report", after="tick", required=True)
+    begin(bank, "01-02T12:00", payment(EARLY, once))
+    if is_added_first:
+        bank.deploy(file=[payment(EARLY, once), report])
+    bank.deploy(file=[payment(LATE, once), report])
+    bank.paste(bank.refused(file=[payment(EARLY, once), report]))
+    bank.deploy(file=[payment(EARLY, once), report])
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 2, 3, 3), [])
+
+
+@pytest.mark.parametrize("is_added_first", [False, True])
+def test_the_advice_to_leave_out_a_repeat_keeps_the_day_of_a_new_dependant(bank, is_added_first):
+    report = hourly("report", after="tick", required=True)
+    begin(bank, "01-02T12:00", payment(EARLY, None))
+    if is_added_first:
+        bank.deploy(file=[payment(EARLY, None), report])
+    advice = bank.deploy(file=[payment(LATE, None), report])
+    bank.paste(advice)
+    bank.deploy(file=[payment(LATE, None, **advised_keys(advice)), report])
+    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 2, 3, 3), [])
+
+
 def test_moving_back_is_accepted_if_the_dependant_has_had_its_run(bank):
     begin(bank, "01-02T12:00", payment(EARLY), hourly("report", after="tick", required=True))
     for cron, expect in [(LATE, "2d"), (EARLY, "3d")]:

@@ -241,25 +241,41 @@ LATE_IN_KOLKATA = plain(23, timezone="Asia/Kolkata", retention="1m")
 """Its run for 2 January is at hour 41.5."""
 
 
-def withdraw_the_second_day(site, lose_history):
+def give_back_the_second_day(site, lose_history):
     """Leave out 2 January, which begins at hour 11 in Auckland, and then give it an occurrence again."""
     site.send(plain(9, timezone="America/New_York", retention="1m"))
     site.advance(14, 18, work=True)
     site.send(plain(0, timezone="Pacific/Auckland", retention="1m"))
     assert outstanding(site) == [("tick", 11, "retimed")]
     lose_history(19)
-    assert "no longer outstanding" in site.deploy(file=[plain(5, timezone="America/New_York", retention="1m")])
+    return site.deploy(file=[plain(5, timezone="America/New_York", retention="1m")])
 
 
 def test_a_withdrawn_item_is_not_taken_for_a_backfill_that_retention_has_deleted(site):
-    withdraw_the_second_day(site, site.prune)
+    assert "no longer outstanding" in give_back_the_second_day(site, site.prune)
     site.deploy(file=[LATE_IN_KOLKATA])
     assert (paid_until(site, 42), outstanding(site)) == ([14, 41.5], [])
 
 
-def test_a_withdrawn_item_may_have_had_a_backfill_that_a_restore_has_lost(site):
-    withdraw_the_second_day(site, site.restore)
-    assert f"ran at {at(11)}, and will run again" in site.refused(file=[LATE_IN_KOLKATA])
+def test_an_item_stays_if_a_restore_may_have_lost_its_backfill(site):
+    assert "no longer outstanding" not in give_back_the_second_day(site, site.restore)
+    assert paid_until(site, 42) == [14]
+    assert ("tick", 11, "retimed") in outstanding(site)
+
+
+@pytest.mark.parametrize("lose_history", [Site.prune, Site.restore])
+@pytest.mark.parametrize("keys", [{"cron": "0 6 * * *"}, {"start": at(2 * DAY)}], ids=["retimed", "omitted"])
+def test_an_item_stays_the_only_one_if_lost_history_makes_its_new_time_a_skip(site, keys, lose_history):
+    site.send(plain(18, retention="1m"))
+    site.advance(18, DAY + 10, work=True)
+    site.send(plain(18, retention="1m") | keys)
+    site.advance(DAY + 18)
+    (item,) = outstanding(site)
+    lose_history(site, DAY + 19)
+    output = site.deploy(file=[plain(20, retention="1m")])
+    assert f"it will skip {at(DAY + 20)}, because that period is already outstanding" in output
+    assert "no longer outstanding" not in output
+    assert (paid_until(site, DAY + 21), outstanding(site)) == ([18], [item])
 
 
 @pytest.mark.parametrize(

@@ -62,6 +62,7 @@ from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget, IsS
 from fencepost.runner.management.advice.repeat_evidence import examine_run
 from fencepost.runner.management.advice.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.advice.rerun_warning import (
+    explain_repeat_of_manual_run,
     rerun_warnings,
     unmarked_rerun_warnings,
 )
@@ -83,6 +84,7 @@ from fencepost.runner.management.api.permissions import (
     visible_run,
 )
 from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
+from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
@@ -96,6 +98,7 @@ from fencepost.runner.management.api.request_kinds import (
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
+from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.lost_work import never_launched
@@ -172,14 +175,24 @@ def post_rerun(request: Request) -> ParsedRequest:
         current=body.current or UNSET,
         mark=requested_mark(body.mark),
     )
-    read = Read(partial(_rerun_with_warnings, op=op), needs_commit=True, needs_diagnosis=True)
+    query = partial(_rerun_with_warnings, op=op, principal=request.principal)
+    read = Read(query, needs_commit=True, needs_diagnosis=True)
     again = dataclasses.replace(read, query=partial(read.query, is_retry=True))
     return DeferredChange(lambda _: read, retry=lambda _: after_yield(again))
 
 
 def _rerun_with_warnings(
-    _db: sqlite3.Connection, op: Rerun, commit: Commit, diagnose: DiagnoseTarget, *, is_retry: bool = False
+    _db: sqlite3.Connection,
+    op: Rerun,
+    principal: Principal,
+    commit: Commit,
+    diagnose: DiagnoseTarget,
+    *,
+    is_retry: bool = False,
 ) -> Change:
+    advice = None if is_retry else explain_repeat_of_manual_run(commit, op)
+    if advice is not None and scope_refusal(commit, principal, op) is None:
+        raise refusal_problem("repeats_manual_run", {"run_id": op.run_id}, advice)
     retry_at = waiting_retry_time(commit, op.run_id)
     change = Change(
         lambda operation, _: replace(op, operation=operation),

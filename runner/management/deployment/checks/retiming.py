@@ -90,7 +90,8 @@ class Retiming:
         upstream_change: for a dependant whose `after` changes only because of that, what happens to its upstream.
         manual_offsets_s: the UTC offsets of the manual runs in `guarded`, by time.
         keeps_root: it continues `root`, or still runs after it, and so gets the occurrences that `root` carries.
-        withdrawn_ms: the times of the outstanding skips that the apply deletes.
+        withdrawn_ms: the times of the outstanding skips that the apply deletes. A backfill would have closed them,
+            so they have had no run.
     """
 
     spec: ScheduleSpec
@@ -378,6 +379,16 @@ def find_repeat(retiming: Retiming, head: Head) -> Repeat | None:
     return found if isinstance(found, Repeat) and found.at_ms < found.start_ms else None
 
 
+def skips_for_lost_history(retiming: Retiming, head: Head) -> bool:
+    """Return whether the schedule would skip a new time, in a period that retention or a restore has reached."""
+    if retiming.old.timezone != retiming.new.timezone:
+        return False  # an earlier item would get another date, so it could not stand for that skip
+    periods, surplus = _find_surplus(retiming, head, retiming.scheduled_now_ms(head))
+    if surplus is None or retiming.spec.qualified_name not in (surplus.skipped or ()):
+        return False
+    return any(each.start_ms <= _lost_until_ms(retiming.row, head) for each in periods)
+
+
 def _review_commit_between(
     retiming: Retiming, head: Head, now_ms: int, from_ms: int, until_ms: int | None
 ) -> RetimingReview:
@@ -557,7 +568,8 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
         return history
     last_ms = last_occurrence_ms(retiming.old, unrecorded.at_ms, now_ms)
     is_due = row.enabled and last_ms > row.watermark_ms and not row.reached_max_runs
-    if is_due or last_ms <= _lost_until_ms(row, head):
+    may_be_lost = last_ms <= _lost_until_ms(row, head) and last_ms not in retiming.withdrawn_ms
+    if is_due or may_be_lost:
         return History(last_ms, has_run=True, old_since_ms=since_ms)
     return history
 
@@ -590,8 +602,7 @@ def _possible_backfill(retiming: Retiming, head: Head, latest: Dated) -> Dated |
         return None
     while until_ms >= left_out.at_ms:
         at_ms = last_occurrence_ms(old, left_out.at_ms, until_ms)
-        # A backfill would have closed an item that is still outstanding, unless a restore has lost that backfill.
-        if at_ms not in retiming.withdrawn_ms or at_ms <= (head.restored_ms or 0):
+        if at_ms not in retiming.withdrawn_ms:
             return dated_in(old, at_ms)
         until_ms = at_ms - 1
     return None

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.once import VERDICTS, Verdict
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.local_dates import period_dates
 from fencepost.runner.management.deployment.checks.once_edits import onces_of
@@ -74,6 +75,7 @@ def _read_payer(
         if each.schedule_id in {row.schedule_id, *former_ids}
     ]
     holders = read_holders(commit, row, MAX_TIMESTAMP_MS, noted)
+    holders = [each for each in holders if each.at_ms not in retiming.withdrawn_ms]
     former_work = stored_work_key(commit, row, row.last_digest)
     if row.schedule_id in former_ids:  # the schedule that replaces it does not follow its runs
         holders = [each for each in holders if each.is_done]
@@ -86,7 +88,7 @@ def _followed_from_ms(
 ) -> int | None:
     """Return since when all the required dependants will have run after a schedule; None if it has none."""
     since_ms = {
-        each.full_name: context.commit.now_ms for each in _declared_dependants(context, spec) if each.is_required
+        each.full_name: context.commit.now_ms for each in declared_dependants(context, spec) if each.is_required
     }
     for dependant, row in dependants:
         if dependant.is_required and spec.full_name not in context.plan.replaced:
@@ -94,7 +96,7 @@ def _followed_from_ms(
     return max(since_ms.values(), default=None)
 
 
-def _declared_dependants(context: Context, spec: ScheduleSpec) -> Iterator[ScheduleSpec]:
+def declared_dependants(context: Context, spec: ScheduleSpec) -> Iterator[ScheduleSpec]:
     seen, waiting = {spec.full_name}, [spec]
     while waiting:
         for dependant in context.declared_dependants.get(waiting.pop().full_name, ()):
@@ -146,24 +148,26 @@ def _as_note(finding: Finding, retiming: Retiming, payers: Sequence[Payer], serv
     payers = [each for each in payers if each.name in caution.skipped]
     if not (payers and times_ms):
         return None
-    if not all(_needs_nobody(each, retiming, periods, at_ms) for each in payers for at_ms in times_ms):
+    verdicts = {_predict_verdict(each, retiming, periods, at_ms) for each in payers for at_ms in times_ms}
+    if "outstanding" in verdicts:
         return None
     first, last = format_timestamp(times_ms[0]), format_timestamp(times_ms[-1])
     facts = {
         "payers": "it" if payers[0].name == finding.schedule else _name_all(payers),
         "times": first if first == last else f"{first} to {last}",
+        "state": "is already outstanding" if "covered" in verdicts else "already has its run",
         "next": _describe_next_run(retiming.new, times_ms[-1]),
     }
     return Finding(Code.SETTLED_REPEAT, finding.schedule, facts, recorded=recorded)
 
 
-def _needs_nobody(payer: Payer, retiming: Retiming, periods: Sequence[ServedPeriod], at_ms: int) -> bool:
+def _predict_verdict(payer: Payer, retiming: Retiming, periods: Sequence[ServedPeriod], at_ms: int) -> Verdict:
     covering = (each for each in periods if each.covers(at_ms))
-    verdicts = (
+    verdicts = {
         judge([*payer.holders, *_unplanned(payer, retiming, each)], each, payer.work, payer.followed_from_ms)
         for each in covering
-    )
-    return any(each != "outstanding" for each in verdicts)
+    }
+    return next((each for each in VERDICTS.values() if each in verdicts), "outstanding")
 
 
 def _unplanned(payer: Payer, retiming: Retiming, period: ServedPeriod) -> Iterator[Holder]:

@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import Timing
@@ -59,7 +61,9 @@ def read_guarded_work(
         if is_not_idempotent(definition, commit.version) and not definition.shadow:
             own_ids = former_ids if link is row else ()
             name = definition.qualified_name
-            last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, link, own_ids, before_ms)
+            # Once it has times of its own, no unfinished run of its former upstream can start it.
+            edited = link if isinstance(definition.trigger, After) else replace(link, spec=definition)
+            last_runs_ms[name] = last_possible_run_ms(commit.tables, commit.head, edited, own_ids, before_ms)
             manual_runs_ms[name] = last_manual_run_ms(commit.tables, commit.head, link, own_ids, commit.now_ms + 1)
             if manual_runs_ms[name] >= 0:
                 default_run_ms = max(default_run_ms, _last_default_run_ms(commit, link, own_ids))

@@ -5,7 +5,7 @@ would start the dependant or make it outstanding. If a second edit removes it, t
 period, because the upstream has had its run.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import get_args
 
@@ -19,7 +19,8 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import local_date
-from fencepost.runner.management.deployment.checks.retiming import Retiming
+from fencepost.runner.management.deployment.checks.retiming import Retiming, find_repeat
+from fencepost.runner.management.deployment.checks.settled_repeats import declared_dependants
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
@@ -27,7 +28,7 @@ from fencepost.runner.schedule_spec import After
 
 
 def check_unserved_dependants(context: Context, retiming: Retiming) -> Iterator[Finding]:
-    """Check the first schedule of a chain, if it or the dependant has `once`."""
+    """Check the first schedule of a chain."""
     commit, row, ran = context.commit, retiming.row, retiming.dated_last
     if not commit.has(Feature.SETTLED_REPEATS) or isinstance(row.spec.trigger, After):
         return
@@ -35,21 +36,32 @@ def check_unserved_dependants(context: Context, retiming: Retiming) -> Iterator[
         return  # the old calendar would not have run either
     if ran is None or not isinstance(retiming.last, Run) or retiming.last.state is not RunState.SUCCEEDED:
         return  # a success that is still to come starts the dependants
-    if coverage_of(row).retimed_ms < ran.at_ms:
-        return  # only an earlier edit gives a period a second occurrence
     _, *dependants = chain_after_apply(commit, retiming.spec, row, context.plan, context.declared)
     names = {
         link.schedule_id: spec.qualified_name
         for spec, link in dependants
-        if spec.is_required and (row.spec.once or link.spec.once) and _has_missed(context, link, ran.at_ms)
+        if spec.is_required and _has_missed(context, link, ran.at_ms)
     }
+    yield from _note_needed_repeat(context, retiming, list(names.values()))
+    if coverage_of(row).retimed_ms < ran.at_ms:
+        return  # only an earlier edit gives a period a second occurrence
     if not names or (period := _dropped_period(context, retiming, ran)) is None:
         return
     at_ms = period.omission.at_ms
     unserved = (each.schedule_id for each in find_unserved(commit, row, at_ms, period.dates))
     if lost := [names[each] for each in unserved if each in names]:
-        facts = {"at": format_timestamp(at_ms), "dependants": ", ".join(lost)}
+        facts = {"at": format_timestamp(at_ms), "dependants": ", ".join(lost), "first": lost[0]}
         yield Finding(Code.UNSERVED_DEPENDANTS, retiming.spec.qualified_name, facts)
+
+
+def _note_needed_repeat(context: Context, retiming: Retiming, stored: Sequence[str]) -> Iterator[Finding]:
+    """Complete the advice to leave out a repeat with `start`. That edit would be refused for these dependants."""
+    declared = declared_dependants(context, retiming.spec)
+    added = (each.qualified_name for each in declared if each.is_required and context.plan.live_row(each) is None)
+    names = [*stored, *added]
+    if names and not retiming.spec.once and (repeat := find_repeat(retiming, context.commit.head)):
+        facts = {"at": format_timestamp(repeat.at_ms), "dependants": ", ".join(names), "first": names[0]}
+        yield Finding(Code.NEEDED_REPEAT, retiming.spec.qualified_name, facts)
 
 
 def _has_missed(context: Context, dependant: Schedule, ran_ms: int) -> bool:

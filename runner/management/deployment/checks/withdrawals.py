@@ -32,7 +32,9 @@ def find_withdrawals(context: Context, spec: ScheduleSpec) -> list[Withdrawal]:
         return []
     if spec.shadow or (spec.max_runs is not None and row.planned_runs >= spec.max_runs) or context.is_unchanged(spec):
         return []
-    times_ms = coverage.recorded_times(context.db, row.schedule_id, (0, MAX_TIMESTAMP_MS), _MAX_SEARCHED, newest=True)
+    # An earlier item may have been run in the history that a restore has lost. Only a person can close it.
+    span_ms = ((commit.head.restored_ms or 0) + 1, MAX_TIMESTAMP_MS)
+    times_ms = coverage.recorded_times(context.db, row.schedule_id, span_ms, _MAX_SEARCHED, newest=True)
     records = {at_ms: queries.run_or_skip_at(context.db, row.schedule_id, at_ms) for at_ms in sorted(times_ms)}
     left_out = {at_ms: record for at_ms, record in records.items() if record is not None and is_left_out(row, record)}
     calendar = once_chains.calendar_after_apply(context, spec) if left_out else None

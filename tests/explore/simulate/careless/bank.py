@@ -57,7 +57,7 @@ class Due:
     Attributes:
         is_omitted: an edit took it away, and gave its period no other.
         is_warned: the apply's warning named it.
-        is_promised: it is the first that its edit omitted, so it must become outstanding in spite of the warning.
+        is_promised: its period is declared, so it must become outstanding in spite of the warning.
         is_excused: a pause or `max_runs` may have stopped it.
         paused_upstream: the account that it follows, if only a pause of that one or an earlier one stopped it.
     """
@@ -247,7 +247,6 @@ class Bank:
         is_excused = self._may_have_ended(old) or self._may_have_ended(new)
         resumes = period_of(new.unit, next(new.timetable.after(self._now())).date())
         earlier = takewhile(lambda each: period_of(new.unit, each.date()) < resumes, old.timetable.after(self._now()))
-        is_first = True
         for local in earlier:
             if new.timetable.has_date_in(new.unit, period_of(new.unit, local.date())):
                 is_warned = any(_is_named_in(each, local) for each in warnings)
@@ -257,10 +256,9 @@ class Bank:
                     new.unit,
                     is_omitted=True,
                     is_warned=is_warned,
-                    is_promised=is_first and is_declared,
+                    is_promised=is_declared,
                     is_excused=is_excused,
                 )
-                is_first = False
 
     def _withdraw_other_periods(self, account, terms):
         for due in self._dues:
