@@ -213,7 +213,7 @@ class Feature(Enum):
     A restore skips a waiting run if another has launched for its period, because no later success would settle it.
     """
     ONCE_DECIDES_RETIMED = 12
-    """Under `once`, a time that a retiming left out needs no forced backfill, unless its period is held."""
+    """Under `once`, a time that a retiming left out or skipped needs no forced backfill, unless its period is held."""
     ONCE_ACROSS_EDITS = 12
     """Under `once`, edits and restores neither hide an occurrence or its dependants, nor free a period that may be paid."""
     AWAITED_UPSTREAMS = 12

@@ -95,6 +95,7 @@ class Evidence(Struct, frozen=True):
         has_predecessor: the time precedes the creation or revival of a dependant whose target another schedule had.
         is_surplus: a retiming added it to a period that has had its runs; see `tables.surplus`.
         once_decides: a run at another time of its period would hold that under `once`, and so block a backfill.
+        once_guards_surplus: that is also true of the runs for whose sake it is surplus.
     """
 
     record: Run | SkipRange | None = None
@@ -109,6 +110,7 @@ class Evidence(Struct, frozen=True):
     has_predecessor: bool = False
     is_surplus: bool = False
     once_decides: bool = False
+    once_guards_surplus: bool = False
 
 
 class Coverage(NamedTuple):
@@ -426,7 +428,7 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
         return lost_reason
     if evidence.has_predecessor:
         return EARLIER_DEFINITION  # the other schedule may have done this work, at its own time and under its own key
-    if evidence.is_surplus:
+    if evidence.is_surplus and not evidence.once_guards_surplus:
         return EARLIER_DEFINITION  # even if a pause or an outage kept it from being recorded as such
     if _may_be_served_earlier(schedule, at_ms, evidence):
         return EARLIER_DEFINITION
@@ -445,7 +447,8 @@ def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -
     record = evidence.record
     if isinstance(record, SkipRange):
         if record.reason == EARLIER_DEFINITION:
-            return True  # the schedule that it was skipped for may have left no other trace
+            # The schedule that it was skipped for may have left no other trace.
+            return not evidence.once_guards_surplus
         if record.reason == RETIMED:
             # The gap was not certain, or a later retiming may have served its period.
             return not evidence.once_decides

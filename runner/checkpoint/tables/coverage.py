@@ -114,6 +114,7 @@ def classify(
         reproduced=reproduced,
         shifted=shifted,
         once_decides=once_decides,
+        once_guards_surplus=once_decides and surplus.is_guarded_by_once(db, head, schedule, at_ms),
         is_surplus=is_past and surplus.is_surplus(db, head, schedule, at_ms),
         forgotten=at_ms < covered.created_ms and _has_row(db, _DELETED, name, at_ms, covered.created_ms),
         may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),

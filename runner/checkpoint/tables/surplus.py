@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, S
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import predecessors, queries
+from fencepost.runner.checkpoint.tables import nearby_runs, predecessors, queries
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.schedule_spec import After, ServedPeriod, at_times
 
@@ -26,6 +26,8 @@ MAX_RECORDS: Final = 200
 """How many runs, and how many skips, a search reads. A period that is compared has half as many occurrences."""
 MAX_FORMER_IDS: Final = 8
 """How many removed schedules a period names. A full list may lack the one that ran."""
+_DAY_MS: Final = 86_400_000
+_MAX_DAYS: Final = {"day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}
 
 _SKIPS_FROM: Final = (
     f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND first_ms >= ? ORDER BY first_ms LIMIT ?"  # noqa: S608 - constants only
@@ -76,6 +78,28 @@ def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at
 def periods_covering(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[ServedPeriod]:
     """Return the served periods that have no room for an occurrence. A surplus one has at least one."""
     return [period for period in _periods_of(schedule, list(_upstreams_of(db, schedule))) if period.covers(at_ms)]
+
+
+def is_guarded_by_once(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether a retiming added an occurrence, and every run that it could repeat has a record under `once`.
+
+    If its period is free, it then only looked like a repeat, as after a change of zone.
+    """
+    once, periods = schedule.spec.once, periods_covering(db, schedule, at_ms)
+    # Only a forced run makes the dependants follow, and they may have no `once`.
+    if not once or not periods or nearby_runs.dependants(db, *schedule.spec.full_name):
+        return False
+    # A job that was monthly repeats its month on a free day. The further day allows for DST.
+    longest_ms = (_MAX_DAYS[once.per] + 1) * _DAY_MS
+    for period in periods:
+        if period.is_merged or period.end_ms - period.start_ms >= longest_ms:
+            return False
+        if period.start_ms <= (head.restored_ms or -1):
+            return False
+        formers = (queries.schedule(db, schedule_id) for schedule_id in period.former_ids)
+        if any(each is None or each.spec.once != once for each in formers):
+            return False
+    return True
 
 
 def skips_held_by(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[SkipRange]:

@@ -59,7 +59,7 @@ from fencepost.runner.management.advice.repeat_evidence import (
     caution_reasons_of_run,
 )
 from fencepost.runner.management.advice.rerun_advice import EDITED, rerun_action
-from fencepost.runner.management.advice.surplus import advise_on_free_period, advise_on_surplus
+from fencepost.runner.management.advice.surplus import advise_on_surplus
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
@@ -349,8 +349,6 @@ def _advise_override(
     blocker = _find_blocker(db, schedule, skip) if is_covered else None
     awaits_decision = blocker is not None and is_outstanding(blocker[1])
     if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
-        if skip.reason == EARLIER_DEFINITION and (note := advise_on_free_period(db, schedule, skip, version)):
-            return _Advice(note)
         return _Advice(advise_on_surplus(db, schedule, skip, version), None, _caution_reasons_for("repeats_period"))
     return _Advice(_OVERRIDES, None, doubt)
 

@@ -7,19 +7,15 @@ import sqlite3
 from typing import Final
 
 from fencepost.models.common import ActionForm
-from fencepost.models.once import PERIOD_HELD, Once
-from fencepost.models.periods import period_label
+from fencepost.models.once import PERIOD_HELD
 from fencepost.runner.calendar.periods import Unit, local_date, period_of, unit_of
 from fencepost.runner.calendar.retiming import Dated, is_counted_by_date, latest_dated
-from fencepost.runner.calendar.wall import DAY_S
-from fencepost.runner.checkpoint.apply.once.holders import holding_of
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, coverage_of
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.local_dates import period_dates
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.other_work import find_other_work
 from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
@@ -51,37 +47,6 @@ def advise_on_surplus(db: sqlite3.Connection, schedule: Schedule, skip: SkipRang
     if not is_shown:
         question = f"{_NO_RECORD} Is it that period's only payment, or a separate payment?"
     return " ".join([*filter(None, signs), question, f"{advice}."])
-
-
-def advise_on_free_period(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, version: int) -> str | None:
-    """Return the guidance for a skip that `once` knows to be no repeat; None for any other.
-
-    Its backfill keeps the override, because `once` cannot know whether the job derives its period from the time in UTC.
-    """
-    once = schedule.spec.once
-    offset_s = occurrence_offset_s(db, schedule, skip.first_ms) if once else None
-    if not once or offset_s is None or skip.count > 1:
-        return None
-    commit, day = Commit.read_only(db, 0, version), local_date(skip.first_ms, offset_s)
-    if holding_of(commit, schedule.spec.namespace, once, day).state != "free":
-        return None
-    dates = period_dates(once.per, day)
-    # A monthly job with `per = "day"` repeats its month on a free day. The further day allows for DST.
-    longest_ms = ((dates.last - dates.first).days + 2) * DAY_S * 1_000
-    for period in surplus.periods_covering(db, schedule, skip.first_ms):
-        if period.is_merged or period.end_ms - period.start_ms >= longest_ms or _has_other_id(db, period, once):
-            return None
-    return (
-        "The change of times made it look like a repeat, but under `once` nothing holds"
-        f" {period_label(once.per, dates.first)}. If the job uses its local date, that work has not run."
-        f" To confirm that and run it: `{_forced_backfill(commit, schedule, skip).command}`."
-    )
-
-
-def _has_other_id(db: sqlite3.Connection, period: ServedPeriod, once: Once) -> bool:
-    """Return whether a removed schedule may have done the work without a record under this `id`."""
-    formers = (queries.schedule(db, schedule_id) for schedule_id in period.former_ids)
-    return any(each is None or each.spec.once != once for each in formers)
 
 
 def _forced_backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> ActionForm:

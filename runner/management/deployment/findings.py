@@ -108,6 +108,7 @@ class Code(StrEnum):
 
     # `shift`
     SHIFTED_AND_MISSED = auto()
+    SHIFTED_AND_SKIPPED = auto()
     SHIFTED_BY_RETIMING = auto()
     SHIFTED_DURING_PAUSE = auto()
     SHIFTED_INTO_LOST_HISTORY = auto()
@@ -223,6 +224,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
     # `shift`. Only the clock decides these, so `strict` must not refuse a file for them.
     Code.SHIFTED_AND_MISSED: _WARNING,
+    Code.SHIFTED_AND_SKIPPED: _WARNING,
     Code.SHIFTED_BY_RETIMING: _WARNING,
     Code.SHIFTED_DURING_PAUSE: _WARNING,
     Code.SHIFTED_INTO_LOST_HISTORY: _WARNING,

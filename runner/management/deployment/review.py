@@ -326,6 +326,8 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
                 edit = dataclasses.replace(edit, replaced=())
             own = list(once_repeats.silence_done_periods(edit, own))
             own = [once_repeats.review_freed_gap(edit, each) for each in own]
+            if context.commit.has(Feature.ONCE_DECIDES_RETIMED):
+                own = [once_repeats.review_free_period(edit, each) for each in own]
             own += once_repeats.check_freed_period(edit, tuple(own))
             own += once_repeats.note_done_period(edit, tuple(own))
             own += once_repeats.check_inherited_period(edit, tuple(own))

@@ -24,7 +24,7 @@ _LEFT_RUNNING: Final = (
     " if you removed it, delete each, as with `fencepost delete {first}`"
 )
 _IF_RENAMED: Final = 'if you renamed {first}, add renamed_from = "{name}"'
-_FORCE_IS_TEMPORARY: Final = "--force alone does not keep the next apply from being refused"
+_FORCE_IS_TEMPORARY: Final = "until you do one of these, every apply is refused"
 _SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
 _TEMPLATES: Final[Mapping[Code, str]] = {
@@ -57,8 +57,8 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.LEFT_BY_PRUNING: f"{_LEFT_RUNNING}; {_IF_RENAMED}",
     Code.REPLACES_OTHER_SOURCE: (
         "{schedule}: belongs to {old}, and {new} replaces it with other work; if they are unrelated, choose another"
-        " name or namespace; to edit it for its owner, use `fencepost apply -f - < FILE`; to take it over, add --force"
-        " once, with --set NAME from then on if your file's name varies"
+        " name or namespace; to edit it for its owner, use `fencepost apply -f - < FILE`; if it is yours, and"
+        " your file's name varies, take it over with a --set NAME that you keep using"
     ),
     Code.RETURNS_PAUSED: "{schedule}: disabled before it was pruned, and still disabled; see `fencepost enable`",
     Code.TAKEN_OVER: "{schedule}: taken over from {old} by {new}",
@@ -103,6 +103,7 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.SHIFTED_BY_RETIMING: (
         _SHIFTED_TO_PAST + ", so it is skipped; backfill it if its work has not been done at another time"
     ),
+    Code.SHIFTED_AND_SKIPPED: _SHIFTED_TO_PAST + ", so it is skipped; backfill it if it is still needed",
     Code.SHIFTED_DURING_PAUSE: (
         "{schedule}: the occurrence of {at} is now due at {due}, and the schedule is paused. It runs if the pause ends"
         " before then. Otherwise it becomes outstanding, unless the pause covers its scheduled and shifted times"

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
@@ -225,7 +226,9 @@ def _word_next_period(caution: Caution) -> _Wording:
         return _Wording(problem, fix, fix)
     problem += f", but unless declared idempotent, {_list_names(caution.skipped)} will skip it, which then pages as outstanding"
     name, last = caution.skipped[0], caution.last_skipped or None
-    backfill = ActionForm(verb="backfill", schedule=name, first=caution.new_time, last=last, force=True)
+    backfill = ActionForm(verb="backfill", schedule=name, first=caution.new_time, last=last)
+    is_free = caution.first_missed is not None  # `once` shows that nothing holds its period
+    backfill = replace(backfill, force=not is_free, include_skipped=is_free)
     fix = backfill.advise_in_clause("if the job uses its local date, then once it has been skipped")
     return _Wording(problem, fix, fix)
 

@@ -431,15 +431,15 @@ def test_a_free_day_that_is_skipped_as_a_repeat_is_offered_its_backfill(bank, is
         bank.cli("trigger demo/tick --force --because test")
         bank.drain()
     paid = list(bank.dates)
-    bank.deploy(file=[payment(EARLY, timezone="Pacific/Auckland", idempotent=False)])
+    warning = bank.deploy(file=[payment(EARLY, timezone="Pacific/Auckland", idempotent=False)])
     assert bank.run_until("01-02T18:00") == paid
     alert = bank.alert()
-    assert "nothing holds 2026-01-03" in alert
+    assert "--force" not in warning + alert
     assert "--not-needed" not in alert
     assert "It may have run" not in alert
     assert [item["may_have_run"] for item in bank.outstanding()] == [is_triggered]
-    assert ("may have done this work" in alert.partition("--force")[0]) == is_triggered
-    bank.paste(alert)
+    assert ("may have done this work" in alert) == is_triggered
+    bank.paste(alert if is_triggered else warning)
     assert (bank.run_until("01-03T18:00"), outstanding(bank)) == (paid + days(3, 4), [])
 
 
@@ -448,7 +448,32 @@ def test_a_free_day_in_a_month_that_is_paid_is_still_a_repeat(bank):
     bank.deploy(file=[payment("0 6 4 * *", idempotent=False)])
     assert bank.run_until("01-05T00:00") == days(2)
     assert "--not-needed" in bank.alert()
-    assert "nothing holds" not in bank.alert()
+
+
+def test_a_free_day_in_a_month_that_was_paid_by_a_monthly_run_needs_an_override(bank):
+    begin(bank, "01-03T00:00", payment("0 6 2 * *", idempotent=False))
+    bank.deploy(file=[payment("0 6 4 * *", idempotent=False)])
+    bank.run_until("01-04T12:00")
+    bank.deploy(file=[payment(EARLY, idempotent=False)])
+    bank.cli("backfill demo/tick --from 2026-01-04T06:00:00Z --to 2026-01-04T06:00:00Z --include-skipped")
+    assert bank.run_until("01-04T13:00") == days(2)
+
+
+def test_the_advice_on_a_free_day_after_a_change_of_zone_also_runs_the_dependants(bank):
+    report = hourly("report", after="tick", required=True)
+    begin(bank, "01-02T13:00", payment(EARLY), report)
+    bank.deploy(file=[payment(EARLY, timezone="Pacific/Auckland"), report])
+    bank.run_until("01-02T18:00")
+    bank.paste(bank.cli("runs --outstanding"))
+    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
+
+
+@pytest.mark.parametrize("once", [MONTHLY, None])
+def test_only_without_once_is_a_payday_that_is_shifted_into_the_past_suspected_to_have_run(bank, once):
+    shift = {"exclude": ["sat,sun"], "shift": {"to": "previous"}}
+    begin(bank, "01-23T12:00", payment("0 15 25 * *", once, **shift))  # 25 January is a Sunday
+    warning = bank.deploy(file=[payment("0 9 25 * *", once, **shift)])
+    assert ("so it is skipped" in warning, "another time" in warning) == (True, once is None)
 
 
 @pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
@@ -499,9 +524,8 @@ def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of
     assert outstanding(bank) == [("01-02T05:00", "upstream_settled")]
     alert = bank.alert()
     # In UTC, the report of 1 January ran on the new zone's 2 January.
-    assert ("check its effects" in alert.partition("--force")[0] and "--force" in alert) != settings.get(
-        "idempotent", False
-    )
+    is_safe = bool(settings.get("idempotent") or settings.get("once"))
+    assert ("check its effects" in alert.partition("--force")[0] and "--force" in alert) != is_safe
     bank.paste(alert)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
 

@@ -105,7 +105,7 @@ def check_omissions(edit: OnceEdit, reported: Sequence[Finding], commit: Commit)
             break
     periods.sort(key=lambda each: each.omission.at_ms)
     if edit.is_required and len(periods) > MAX_STORED and commit.has(Feature.SETTLED_REPEATS):
-        facts = {"limit": MAX_STORED, "first": str(periods[MAX_STORED].dates.first)}
+        facts = {"limit": str(MAX_STORED), "first": str(periods[MAX_STORED].dates.first)}
         findings.append(Finding(Code.UNRECORDED_PERIODS, edit.spec.qualified_name, facts))
     omitted = [replace(_to_store(edit, each), is_kept=edit.is_required or each in kept) for each in periods]
     return OmissionReview(findings, omitted)

@@ -78,6 +78,21 @@ def _with_awaited_period(edit: OnceEdit, finding: Finding, days: Sequence[date])
     return dataclasses.replace(finding, caution=caution, recorded=recorded)
 
 
+def review_free_period(edit: OnceEdit, finding: Finding) -> Finding:
+    """Offer a plain backfill for a skipped repeat that has a free period of its own, as `is_guarded_by_once` will."""
+    caution, once = finding.caution, edit.spec.once
+    if finding.code not in _REPEATS or caution is None or not caution.skipped or caution.start != caution.new_time:
+        return finding
+    former, new = edit.formers[0], edit.calendar.timing
+    if not once or former.row.spec.once != once or not is_whole_period(once.per, former.timing, new):
+        return finding
+    if edit.has_dependants or edit.holding(once, day_of(new, _parse(caution.new_time))).blocks():
+        return finding
+    caution = replace(caution, first_missed=caution.new_time)
+    recorded = finding.recorded and replace(finding.recorded, caution=caution)
+    return dataclasses.replace(finding, caution=caution, recorded=recorded)
+
+
 def _waits_for_business_day(edit: OnceEdit, once: Once, day: date) -> bool:
     """Return whether an occurrence without a run survives the edit, and will hold the period of this date."""
     if edit.row is None or edit.row.deleted_ms is not None or not (edit.row.spec.shift and edit.spec.shift):

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.once_evidence import once_decides
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
@@ -52,7 +53,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             placed = place(timing, moves, Occurrence(at_ms))
             found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
         skipped_ms = (skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED)
-        found += ((Code.SHIFTED_BY_RETIMING, at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
+        found += ((_code_of_skipped(context, spec), at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
         found += _find_unmoved(context, spec, timing, moves)
         if spec.shift:
             after_ms = max(commit.now_ms, replanned.watermark_ms, moves.calendar_from_ms)
@@ -63,6 +64,13 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             others = len(times_ms) - count if count == _MAX_NAMED else 0
             at = format_timestamp(at_ms) + (f" (and {others} more)" if others else "")
             yield Finding(code, spec.qualified_name, {"at": at, "due": format_timestamp(due_ms)})
+
+
+def _code_of_skipped(context: Context, spec: ScheduleSpec) -> Code:
+    """Suspect no run at another time if `once` would make the backfill omit a period that has had one."""
+    row = context.continued_row(spec)
+    is_guarded = row is not None and once_decides(context.db, replace(row, spec=spec), context.commit.version)
+    return Code.SHIFTED_AND_SKIPPED if is_guarded else Code.SHIFTED_BY_RETIMING
 
 
 def _find_unmoved(
