@@ -37,7 +37,6 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     start = planning_start(spec, row, replace(head, now_ms=now_ms), VERSION)
     timing = timing_of(spec, start.anchor_ms, start.defined_ms, offsets=None if row is None else row.zone_offsets)
     watermark_ms = 0 if row is None else row.watermark_ms
-    is_continued = row is not None and (row.deleted_ms is None or row.was_pruned) and bool(row.spec.shift)
     passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
     moves, coming_ms = (Moves(edited_ms=now_ms), []) if row is None else _survey(row, head, now_ms, passed_ms)
     lost_ms: list[int] = []
@@ -45,13 +44,9 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
         lost_ms += [] if row is None else _no_longer_waiting(row, timing, moves, head.restored_ms)
         moves = replace(moves, lost_until_ms=max([moves.lost_until_ms, *lost_ms]))
-    if spec.shift and not is_continued:  # what is past may have been paid by hand
-        moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))
-        moves = moves if row is None else _without_stranded(row, moves)
-    elif row is not None and spec.shift and not has_same_times(spec, row):
-        moves = replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, timing))
-    elif not spec.shift:  # planning will pass over to `until_ms`, which must not hide a coming time
-        moves = replace(moves, unmoved_until_ms=min(moves.unmoved_until_ms, now_ms))
+    displaced_ms = _displaced(row, timing, moves, passed_ms)
+    moves = _with_unmoved(row, spec, timing, moves, passed_ms)
+    moves = replace(moves, carried=tuple(sorted({*moves.carried, *displaced_ms})))
     passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
     decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
     if passed_ms and _has_unmoved(timing, moves, decided_ms):
@@ -64,7 +59,10 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
         overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
     moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
     # The apply records these itself, because no plan would during a pause.
-    removed = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in _stranded(moves, timing) if not spec.shadow)
+    recorded = [Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in _stranded(moves, timing)]
+    # These must not catch up. The end of a pause sees to that itself.
+    recorded += (Missed(at_ms, at_ms, 1, "missed_window") for at_ms in displaced_ms if at_ms in overdue_ms)
+    removed = () if spec.shadow else tuple(recorded)
     identity = (spec.schedule_id, 0) if row is None else (row.schedule_id, row.definition_revision)
     if row is not None and keeps_planning(spec, row):
         return Replanned(*identity, watermark_ms, moves, removed)
@@ -146,6 +144,19 @@ def _has_unmoved(timing: Timing, moves: Moves, after_ms: int) -> bool:
     return any(placing.place(timing, moves, each).skipped is None for each in unmoved)
 
 
+def _with_unmoved(row: Schedule | None, spec: ScheduleSpec, new: Timing, moves: Moves, passed_ms: list[int]) -> Moves:
+    """Set the time up to which occurrences do not move. `passed_ms` has those that would move into the past."""
+    now_ms = moves.edited_ms
+    if not spec.shift:  # planning will pass over to `until_ms`, which must not hide a coming time
+        return replace(moves, unmoved_until_ms=min(moves.unmoved_until_ms, now_ms))
+    if row is not None and row.spec.shift and (row.deleted_ms is None or row.was_pruned):
+        return (
+            moves if has_same_times(spec, row) else replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, new))
+        )
+    moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))  # what is past may have been paid by hand
+    return moves if row is None else _without_stranded(row, moves)
+
+
 def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:
     """Return `unmoved_until_ms` after a retiming. A date that was left unmoved stays so at a later time of day."""
     until_ms = row.move_state.unmoved_until_ms
@@ -159,6 +170,17 @@ def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:
 def _stranded(moves: Moves, timing: Timing) -> list[int]:
     """Return the carried occurrences that a definition without `shift` excludes."""
     return [at_ms for at_ms in moves.carried if timing.shift is None and is_excluded(timing, at_ms)]
+
+
+def _displaced(row: Schedule | None, new: Timing, moves: Moves, passed_ms: list[int]) -> list[int]:
+    """Return the occurrences that were going to run, and that a new `shift` comes too late to move off an excluded date."""
+    excluded_ms = [at_ms for at_ms in passed_ms if at_ms > moves.lost_until_ms and is_excluded(new, at_ms)]
+    if not excluded_ms or row is None or row.spec.shift or row.deleted_ms is not None or _is_idle(row):
+        return []
+    with suppress(BadExpression):  # as in `_survey`
+        former = takewhile(lambda each: each.at_ms <= excluded_ms[-1], placing.placements(row, excluded_ms[0] - 1))
+        return [each.at_ms for each in former if each.skipped is None and each.at_ms in excluded_ms]
+    return []
 
 
 def _without_stranded(row: Schedule, moves: Moves) -> Moves:

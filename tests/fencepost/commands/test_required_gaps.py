@@ -5,10 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.fencepost.commands.test_once_edits import payment
 from tests.fencepost.commands.test_retimed_chains import ON_BUSINESS_DAYS, Office, entry, payslips
-from tests.support.bank import Bank
-from tests.support.occurrences import hour_of
 
 EITHER = pytest.mark.parametrize("once", [{}, {"once": {"id": "payroll", "per": "month"}}], ids=["plain", "once"])
 OMITTED = [("payroll", "period_omitted")]
@@ -37,42 +34,56 @@ def run_first_item(office):
 
 
 @EITHER
-@pytest.mark.parametrize("further", [[], [{"expect": "40d"}], [None, {}]], ids=["one edit", "other edit", "in turn"])
-def test_a_shift_that_comes_after_its_shifted_time_makes_the_month_outstanding(office, once, further):
+@pytest.mark.parametrize("further", [[], [{"expect": "40d"}], [None], [None, {}]], ids=str)
+@pytest.mark.parametrize("is_run_first", [False, True])
+def test_a_shift_that_comes_after_its_shifted_time_makes_the_month_outstanding(office, once, further, is_run_first):
     plain, shifted = payroll(25, **once), payroll(25, **once, **ON_BUSINESS_DAYS)
     office.deploy(plain, payslips("payroll"))
     live_until_friday_noon(office)
     printed = office.deploy(shifted, payslips("payroll"))
-    assert "no run is left for 2027-04-01 to 2027-04-30" in printed
-    assert "by hand" not in printed
+    assert "is now due at 2027-04-23T09:00:00Z, which has passed, so it is skipped; backfill it" in printed
+    assert printed.count("warnings:") == 1
+    items = [("payroll", "missed_window"), ("payslips", "not_succeeded")]
+    assert office.outstanding() == items
+    if is_run_first:
+        run_first_item(office)
     for keys in further:
         office.deploy(plain if keys is None else shifted | keys, payslips("payroll"))
     office.live_until(4, 26)
-    assert office.outstanding() == [*OMITTED, ("payslips", "not_succeeded")]
-    run_first_item(office)
+    if not is_run_first:
+        assert (office.done["pay"], office.outstanding()) == ([], items)
+        run_first_item(office)
     office.live_until(5, 31)
     assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
-
-
-def test_a_payday_at_midnight_keeps_its_date_when_the_shift_comes_too_late(tmp_path):
-    bank = Bank(tmp_path)
-    monthly = payment("0 0 25 * *", {"id": "payroll", "per": "month"})  # 25 January 2026 is a Sunday
-    bank.deploy(file=[monthly])
-    bank.run_until("01-23T12:00")
-    bank.deploy(file=[monthly | ON_BUSINESS_DAYS])
-    bank.advance(hour_of("2026-01-26T00:00Z"))
-    bank.paste(bank.alert())
-    assert (bank.run_until("02-26T12:00"), bank.outstanding()) == (["01-25", "02-25"], [])
+    assert min(run.scheduled_for for run in office.client.runs()) == "2027-04-25T09:00:00Z"
 
 
 @EITHER
-def test_rolling_that_shift_back_pays_on_the_old_day(office, once):
+@pytest.mark.parametrize(("resumed_on", "items"), [(24, 1), (26, 0)])
+def test_a_shift_that_comes_too_late_during_a_pause_follows_the_rule_for_pauses(office, once, resumed_on, items):
     office.deploy(payroll(25, **once))
+    office.live_until(4, 22)
+    office.cli("disable hr/payroll")
     live_until_friday_noon(office)
     office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
-    office.deploy(payroll(25, **once))
-    office.live_until(4, 30)
-    assert (office.done["pay"], office.outstanding()) == ([4], [])
+    office.live_until(4, resumed_on)
+    office.cli("enable hr/payroll")
+    office.live_until(5, 31)
+    assert (office.done["pay"], office.outstanding()) == ([5], [("payroll", "partly_paused")] * items)
+
+
+@EITHER
+def test_a_shift_that_comes_too_late_with_a_new_day_makes_the_former_day_outstanding(office, once):
+    office.deploy(payroll(28, **once))
+    live_until_friday_noon(office)
+    printed = office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
+    assert "no run is left for 2027-04-01 to 2027-04-30" in printed
+    assert "by hand" not in printed
+    office.live_until(4, 29)
+    assert office.outstanding() == OMITTED
+    run_first_item(office)
+    office.live_until(5, 31)
+    assert (office.done["pay"], office.outstanding()) == ([4, 5], [])
 
 
 @EITHER

@@ -202,7 +202,6 @@ def _warn(
     edit: OnceEdit, former: Former, periods: Sequence[OmittedPeriod], reported: Sequence[Finding]
 ) -> Iterator[Finding]:
     """Yield a caution for each of the spans in which the apply may commit."""
-    named = {each.caution.old_time for each in reported if each.caution and each.code is Code.SKIPPED_PERIOD}
     gaps = {each.caution.old_time for each in reported if each.caution and each.code in _GAPS}
     # `strict` must not stand in the way of a rollback.
     is_revival = former.row.deleted_ms is not None and former.row == edit.row
@@ -213,6 +212,11 @@ def _warn(
         from_ms = max(from_ms, period.from_ms)
         caution = _caution_of(edit, former, period)
         recorded = schedule_ops.Finding(caution, from_ms, period.omission.at_ms)
+        # Another check may report this gap only for a later commit.
+        current = (
+            each for each in reported if each.recorded is None or each.recorded.from_ms <= max(from_ms, edit.now_ms)
+        )
+        named = {each.caution.old_time for each in current if each.caution and each.code is Code.SKIPPED_PERIOD}
         from_ms = period.omission.at_ms
         if caution.old_time in named and caution.dates == _format_dates(*map(str, period.dates)):
             continue

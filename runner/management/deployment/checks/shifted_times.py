@@ -17,7 +17,7 @@ from fencepost.runner.calendar.shifting import is_excluded, last_day_at_risk, lo
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.checkpoint.states.occurrence import RETIMED, has_same_times
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.once_evidence import once_decides
@@ -49,11 +49,13 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         replanned = replan(row, spec, commit.head, commit.now_ms)
         moves = replanned.moves
         timing = timing_of(spec, planning_start(spec, row, commit.head, commit.version).anchor_ms)
-        for at_ms in sorted({*moves.overdue, *_moved_in_pause(context, row, spec, replanned)} - {*before.overdue}):
+        skipped = {skip.first_ms: skip.reason for skip in replanned.skipped if skip.reason != SHIFT_REMOVED}
+        moved = {*moves.overdue, *_moved_in_pause(context, row, spec, replanned)}
+        for at_ms in sorted(moved.difference(before.overdue, skipped)):
             placed = place(timing, moves, Occurrence(at_ms))
             found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
-        skipped_ms = (skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED)
-        found += ((_code_of_skipped(context, spec), at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped_ms)
+        for at_ms, reason in skipped.items():
+            found.append((_code_of_skipped(context, spec, reason), at_ms, moved_ms(timing, at_ms) or at_ms))
         found += _find_unmoved(context, spec, timing, moves)
         if spec.shift:
             after_ms = max(commit.now_ms, replanned.watermark_ms, moves.calendar_from_ms)
@@ -66,11 +68,11 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             yield Finding(code, spec.qualified_name, {"at": at, "due": format_timestamp(due_ms)})
 
 
-def _code_of_skipped(context: Context, spec: ScheduleSpec) -> Code:
-    """Suspect no run at another time if `once` would make the backfill omit a period that has had one."""
+def _code_of_skipped(context: Context, spec: ScheduleSpec, reason: str) -> Code:
+    """Suspect a run at another time only after a retiming, and only if `once` would not guard the backfill."""
     row = context.continued_row(spec)
     is_guarded = row is not None and once_decides(context.db, replace(row, spec=spec), context.commit.version)
-    return Code.SHIFTED_AND_SKIPPED if is_guarded else Code.SHIFTED_BY_RETIMING
+    return Code.SHIFTED_BY_RETIMING if reason == RETIMED and not is_guarded else Code.SHIFTED_AND_SKIPPED
 
 
 def _find_unmoved(
