@@ -1,10 +1,16 @@
-"""No series of edits repeats or loses a required month, and each rule is needed for that."""
+"""No series of edits, pauses and restores repeats or loses a required month, and each rule is needed for that."""
 
 import pytest
 
 from tests.explore.once.edited_month import Rules, search
 
-REPEATS = ("repeats_are_skipped", "a_coming_time_withdraws")
+REPEATS = (
+    "repeats_are_skipped",
+    "a_coming_time_withdraws",
+    "items_that_stay_need_a_check",
+    "lost_history_skips_repeats",
+    "restored_items_need_a_check",
+)
 
 
 def test_no_series_of_edits_repeats_or_loses_the_month():

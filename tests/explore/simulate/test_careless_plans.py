@@ -62,6 +62,18 @@ def test_no_advice_pays_a_day_again_after_a_forced_run_has_made_up_for_its_failu
     assert (counts["failures made up for"], counts["due periods: outstanding"]) == (1, 0)
 
 
+def test_a_corrected_rerun_settles_the_occurrence_that_passed_after_an_early_failure():
+    plan = daily((7, "end_next", "payment", "failed"), (7, "trigger", "payment", False), (12, "correct", 2))
+    counts = counts_of(plan)
+    assert (counts["corrected reruns"], counts["due periods: outstanding"]) == (1, 0)
+
+
+def test_a_restore_skips_a_run_that_waited_behind_the_launch_of_its_period():
+    triggers = [(5, "trigger", "payment", False)] * 2
+    steps = (5, "occupy_worker", 1), (5, "end_next", "payment", "slow"), *triggers, (7, "lose_history", 1)
+    assert counts_of(daily(*steps, traits=["queues"]))["restored runs that waited behind a launch"] == 1
+
+
 def test_a_new_schedule_with_other_arguments_does_not_pay_a_pruned_day_again():
     replaced = {"hour": 23, "version": 2, "rename": ["payment", "pruned"]}
     plan = daily((6, "failover"), (19, "edit", replaced), hour=5, traits=["is_pruned"])

@@ -98,6 +98,7 @@ def test_only_the_same_source_name_and_work_are_questioned_in_another_namespace(
 
 def test_force_accepts_an_omission_and_names_it(site):
     apply(site, jobs=[A, B])
+    assert apply(site, jobs=[A], status=1).count("--force") == 1
     assert "demo/b: " in apply(site, "--force", jobs=[A])
     assert next_commands(site) == ["a", "b"]
 
@@ -165,7 +166,8 @@ def test_pruning_spares_other_files_modules_and_clients(site):
 @pytest.mark.parametrize("second", ["", "--set db"])
 def test_another_sources_schedule_is_not_replaced_without_force(site, first, second):
     apply(site, first, web=[hourly("backup", "web")])
-    assert "--set NAME" in apply(site, second, db=[hourly("backup", "db")], status=1)
+    refusal = apply(site, second, db=[hourly("backup", "db")], status=1)
+    assert (refusal.count("--set NAME"), refusal.count("--force")) == (1, 1)
     assert next_commands(site) == ["web"]
     apply(site, f"{second} --force", db=[hourly("backup", "db")])
     assert "belongs to" not in apply(site, second, db=[hourly("backup", "db-2")])

@@ -141,6 +141,27 @@ class Bank:
         period = period_of(terms.per, self._now().astimezone(ZoneInfo(terms.timetable.zone)).date())
         return [each for each in self._launches if each.account == account and period_of(terms.per, each.day) == period]
 
+    def is_barred(self, item):
+        """Return whether a waiting run can never launch, because another has launched in the current period."""
+        if item.account not in self.guarded or item.run_id in self.forced or self.has_launched(item.run_id):
+            return False
+        self._advance()
+        return any(self._is_in_period_of(item, each) for each in self.current_launches(item.account))
+
+    def check_corrected(self, outstanding):
+        """Check that the payment has no item left in the current period, if its corrected rerun has succeeded."""
+        self._advance()
+        for success in (each for each in self.current_launches("payment") if each.has_succeeded):
+            self.counts["corrected reruns"] += 1
+            for item in outstanding:
+                is_payment = item.account == "payment" and item.run_id not in self.tests
+                if is_payment and self._is_in_period_of(item, success):
+                    self._report(f"a period is outstanding although its corrected rerun has paid it: {item}")
+
+    def _is_in_period_of(self, item, launch):
+        per = self._history[-1][1].per
+        return {period_of(per, day) for day in self._days_of(item)} == {period_of(per, launch.day)}
+
     def launched(self, name, launch):
         """Check the first launch of a run against the other runs of its period."""
         per = self._per_by_name[name]

@@ -207,9 +207,15 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
 
     async def do_lose_history(self, hours):
         """Restore a backup after some hours without a command. The guarantee does not cover a lost edit or trigger."""
+        pending = map(_item_of, await self.cluster.list_runs(state="Pending"))
+        barred = {each.run_id for each in pending if self.oracle.is_barred(each)}
         image = self.cluster.log.db.serialize()
         await asyncio.sleep(hours * HOUR_S - 1_200)
         await self._restore(image)
+        self.oracle.counts["restored runs that waited behind a launch"] += len(barred)
+        # An Unknown run holds its period, so its rerun would pass the permit.
+        if unknown := barred.intersection(row["run_id"] for row in await self.cluster.list_runs(state="Unknown")):
+            self.report(f"a restore made a run Unknown, although another had taken its period: {unknown}")
 
     async def do_trigger(self, account, is_test):
         triggered_s, options = self.cluster.now_s(), ["--param", "dry_run=true"] * is_test
@@ -238,6 +244,17 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
         if any(each.has_succeeded for each in self.oracle.current_launches("payment")):
             self.oracle.made_up |= launched
             self.oracle.counts["failures made up for"] += 1
+
+    async def do_correct(self, version):
+        """Deploy other arguments, and rerun this period's failed payment with them. The period must then need nobody."""
+        failed = {row["run_id"] for row in await self.cluster.list_runs(state="Failed")} - self.oracle.tests
+        launched = {each.run_id for each in self.oracle.current_launches("payment")}
+        if len(launched) != 1 or not launched <= failed or len(self._releases) > 1:
+            return  # after an earlier edit, the occurrence may be other work
+        await self.do_edit({"version": version})
+        await self._command("rerun", *launched, "--current")
+        await asyncio.sleep(STEP_S / 2)
+        self.oracle.check_corrected(list(map(_item_of, await self.cluster.list_runs(outstanding="true"))))
 
     async def do_backfill(self, account, hours, includes_skipped):
         options = ["--include-skipped"] * includes_skipped
