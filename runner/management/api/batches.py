@@ -78,7 +78,7 @@ async def submit_batch(
         )
         if schedule is not None:
             await require_schedule(voter, operation, principal, schedule)
-        version = voter.node.status().cluster_version
+        version = voter.node.cluster_version
         backfills = await voter.node.read(partial(_dependant_backfills, ops=ops, version=version))
         accepted = [index for index in _submission_order(ops) if preview.refusals[index] is None]
         if accepted:
@@ -156,7 +156,7 @@ def _preview(
         Problem: the key's results may be lost, or a worker may still report on an attempt that the batch attests.
     """
     reject_lost_key(db, operation=request)
-    commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
+    commit = Commit.read_only(db, 0, voter.node.cluster_version)
     commit.cache.load_runs([op.run_id for op in ops if not isinstance(op, CancelJob)])
     refusals = [check_item(commit, op, principal, includes) for op in ops]
     fleet = voter.owner.fleet(queries.drained_workers(db))

@@ -64,7 +64,7 @@ def _check_enable(db: sqlite3.Connection, voter: Voter, principal: Principal, op
     paused = queries.schedule_named(db, op.namespace, op.name) if op.catch_up else None
     if paused is None or paused.enabled or paused.deleted_ms is not None:
         return
-    commit = Commit.read_only(db, voter.clock.wall_ms(), voter.node.status().cluster_version)
+    commit = Commit.read_only(db, voter.clock.wall_ms(), voter.node.cluster_version)
     if scope_refusal(commit, principal, op) is None and (repeat := describe_repeat_by_catch_up(commit, paused)):
         raise Problem(409, "Conflict", f"Refused: {repeat}.", "not_done", code="repeats_manual_run")
 

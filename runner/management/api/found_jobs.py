@@ -13,6 +13,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.apply.jobs import find_without_storing
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import jobs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import unavailable
@@ -24,7 +25,13 @@ JOBS_PER_STEP: Final = 25
 
 async def find_job(voter: Voter, principal: Principal, op: SubmitJob) -> OpResult | None:
     """Like `find_jobs` for one submission. A new job does not wait for the confirmation of ownership."""
-    (unconfirmed,) = await voter.node.read(partial(_find, voter=voter, principal=principal, ops=[op]))
+
+    def find_unconfirmed(db: sqlite3.Connection) -> OpResult | None:
+        if not jobs.names_in_use(db, [op.spec.full_name]):  # most jobs are new, and this is the cheapest test
+            return None
+        return _find(db, voter=voter, principal=principal, ops=[op])[0]
+
+    unconfirmed = await voter.node.read(find_unconfirmed)
     if unconfirmed is None:
         return None
     (result,) = await find_jobs(voter, principal, [op])
@@ -53,7 +60,7 @@ async def find_jobs(voter: Voter, principal: Principal, ops: Sequence[SubmitJob]
 def _find(
     db: sqlite3.Connection, *, voter: Voter, principal: Principal, ops: Sequence[SubmitJob]
 ) -> list[OpResult | None]:
-    commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
+    commit = Commit.read_only(db, 0, voter.node.cluster_version)
 
     def find(op: SubmitJob) -> OpResult | None:
         result = find_without_storing(commit, op)

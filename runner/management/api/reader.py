@@ -83,7 +83,7 @@ class Reader:
         if read.needs_liveness:
             arguments["is_running"] = self.owner.is_still_running
         if read.needs_commit:
-            arguments["commit"] = Commit.read_only(db, self.clock.wall_ms(), self.node.status().cluster_version)
+            arguments["commit"] = Commit.read_only(db, self.clock.wall_ms(), self.node.cluster_version)
         return read.query(db, **arguments)
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:

@@ -332,7 +332,7 @@ class Management:
             if problem.status in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
                 raise
             op = retry  # the first try may be the very reason why nothing is left to do
-        version = self.node.status().cluster_version
+        version = self.node.cluster_version
         return await self.node.read(lambda db: scope_refusal(Commit.read_only(db, 0, version), request.principal, op))
 
     async def _response_fields(
@@ -343,7 +343,7 @@ class Management:
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
         if result.kind == "done" and (advise := change.advise or ADVISERS.get(type(op))) is not None:
-            version = self.node.status().cluster_version
+            version = self.node.cluster_version
             fields |= await self.node.read(
                 lambda db: advise(Commit.read_only(db, 0, version), {**result.detail, **fields})
             )

@@ -150,7 +150,7 @@ async def _submit(
         for job, result in zip(new, results, strict=True):
             job.outcome = result
     if repeats := [each for each in valid if _repeats_another_caller(each, principal)]:
-        version = voter.node.status().cluster_version
+        version = voter.node.cluster_version
         await voter.node.read(lambda db: _refuse_out_of_scope(Commit.read_only(db, 0, version), repeats, principal))
     fleet = voter.owner.fleet()
     if any(isinstance(each.outcome, OpResult) and each.outcome.kind == "refused" for each in valid):
