@@ -16,6 +16,7 @@ from bench.support.clients import Submission
 from bench.support.delays import THREE_ZONES
 from bench.support.job_queue import LATENCY, RATE, WORKER_CPU, JobQueue
 from bench.support.product import Product
+from bench.support.rig import MANY_SLOTS
 from bench.support.rounds import Comparison, Figures, Target, alternate, at_least, at_most, print_comparisons
 from bench.support.table import print_line, print_progress
 
@@ -26,6 +27,8 @@ SMALL_BATCHES: Final = (3, 20)
 ARRIVALS_PER_S: Final = 200
 ARRIVAL_CLIENTS: Final = 32
 """Enough that a client's previous call has usually returned when its next one is due."""
+PEER_TARGETS: Final = {None: at_least(1.8), 1: at_least(1)}
+"""The rate over each peer's on `MANY_SLOTS`, by the jobs per call: a whole batch, or one."""
 
 Rounds = Sequence[Figures]
 
@@ -72,7 +75,7 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
         results = alternate(rounds, measurements)
     for submission in submissions:
         print_line(f"### {submission.jobs:,} jobs, {submission}, on {systems.slots} slots at {THREE_ZONES}\n")
-        _print_results({title: results[str(submission), title] for title in queues}, submission)
+        _print_results({title: results[str(submission), title] for title in queues}, submission, systems.slots)
     ours = next(iter(queues))
     _print_small_batches({each: _column(results[str(each), ours], RATE) for each in submissions})
 
@@ -114,11 +117,11 @@ def _find_fastest(configurations: Mapping[str, StartQueue], trial: Submission) -
     return max(rates, key=rates.__getitem__)
 
 
-def _print_results(results: Mapping[str, Rounds], submission: Submission) -> None:
+def _print_results(results: Mapping[str, Rounds], submission: Submission, slots: int) -> None:
     """Print the first system's figures beside those of each other system, or alone."""
     ours, *others = results
     for other in others or ["no --against"]:
-        targets = targets_against(other, submission)
+        targets = targets_against(other, submission, slots) if others else {}
         theirs = results.get(other, [])
         titles = (theirs or results[ours])[0]
         rows = [
@@ -129,13 +132,16 @@ def _print_results(results: Mapping[str, Rounds], submission: Submission) -> Non
         print_line("")
 
 
-def targets_against(other: str, submission: Submission) -> dict[str, Target]:
-    """Return the bounds on Fencepost's ratios to the system titled `other`. Only another build has any."""
-    if not other.startswith("Fencepost"):
-        return {}
+def targets_against(other: str, submission: Submission, slots: int) -> dict[str, Target]:
+    """Return the bounds on Fencepost's ratios to the system titled `other`: another build, or a peer."""
+    is_build = other.startswith("Fencepost")
     if submission.jobs_per_s:  # the arrivals set the rate
-        return {WORKER_CPU: at_most(1), LATENCY: at_most(1)}
-    return {RATE: at_least(1)}
+        return {WORKER_CPU: at_most(1), LATENCY: at_most(1)} if is_build else {}
+    if is_build:
+        return {RATE: at_least(1)}
+    if slots == MANY_SLOTS and submission.per_call in PEER_TARGETS:
+        return {RATE: PEER_TARGETS[submission.per_call]}
+    return {}
 
 
 def _print_small_batches(rates: Mapping[Submission, Sequence[float]]) -> None:

@@ -4,6 +4,7 @@ import os
 import platform
 import sqlite3
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -38,10 +39,8 @@ def print_environment(folder: Path, command: str) -> None:
         ],
         ["disk", f"{file_system(folder)}; an append with fdatasync takes p50 {p50_ms:.2f}, p99 {p99_ms:.2f} ms"],
         ["load average before", " ".join(f"{load:.2f}" for load in os.getloadavg())],
-        [
-            "versions",
-            f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}, {packages}, etcd {etcd.version() or 'absent'}",
-        ],
+        ["Python", f"{sys.version}, {Path(sys.executable).resolve()}"],
+        ["versions", f"SQLite {sqlite3.sqlite_version}, {packages}, etcd {etcd.version() or 'absent'}"],
     ]
     table(["metric", "value"], rows)
 
