@@ -215,3 +215,27 @@ def test_deleting_an_endpoint_does_not_pass_over_its_finished_jobs():
         return cost.steps
 
     assert steps_beside(50) < steps_beside(2) + 48  # a scan takes several steps per row
+
+
+def test_a_finished_job_is_only_in_the_indexes_that_find_jobs():
+    """Each further index slows down every job on every voter."""
+    driver = CheckpointDriver(now_ms=1_000)
+    driver.acquire()
+    run_id = submit(driver).detail["run_id"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    driver.finish(run_id)
+    indexes = driver.db.execute(
+        "SELECT name, tbl_name, sql FROM sqlite_schema"
+        " WHERE sql LIKE 'CREATE %INDEX %' AND tbl_name IN ('schedules', 'runs', 'attempts')"
+    ).fetchall()
+
+    def has_entry(table, sql):
+        condition = sql.partition(" WHERE ")[2] or "TRUE"
+        return driver.db.execute(f"SELECT 1 FROM {table} WHERE {condition}").fetchone() is not None
+
+    assert {name for name, table, sql in indexes if has_entry(table, sql)} == {
+        *("jobs_by_time", "jobs_expiring", "jobs_of_task", "jobs_planned"),
+        *("job_runs_by_task", "runs_of_job_target", "runs_of_task"),
+        *("runs_by_state", "runs_of_namespace", "runs_of_schedule"),
+    }
