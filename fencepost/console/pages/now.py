@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import AnyRun, last_attempt, schedule_of
+from fencepost.client.records import AnyRun, first_due, last_attempt, schedule_of
 from fencepost.conditions import find_conditions, find_of_type, needing_action, summarize
 from fencepost.conditions.definition import parts_of
 from fencepost.conditions.retrying import WORK_RETRYING
@@ -34,7 +34,6 @@ from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
 HOURS: Final = 12
 NEWEST_ROWS: Final = 20
-"""Runs are listed by scheduled time, so one that `shift` moved earlier precedes later successes."""
 ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
@@ -186,7 +185,6 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
 
     One-off jobs and schedules with over `INFREQUENT_RUNS` successes on a page count as frequent.
     """
-    newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=NEWEST_ROWS), fresh_s=SLOW_REFRESH_S)
     frequent: set[str] = set()
     for _ in range(INFREQUENT_PASSES):
         call = api.runs(state="Succeeded", since=since, exclude=",".join(sorted(frequent)) or None, limit=ROWS)
@@ -197,7 +195,17 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
         if fetched.next_page is None:
             break
     ran = [run for run in fetched.rows if schedule_of(run) not in frequent and "/job:" not in schedule_of(run)]
-    return {"succeeded": fetched, "ran": ran, "newest": max(newest.rows, key=_ended_at, default=None)}
+    return {"succeeded": fetched, "ran": ran, "newest": await _load_latest_success(ctx, since)}
+
+
+async def _load_latest_success(ctx: PageContext, since: str) -> RunOrRange | None:
+    """Runs are listed by scheduled time, so those that `shift` moved earlier precede later successes."""
+    call = api.runs(state="Succeeded", since=since, limit=NEWEST_ROWS)
+    rows = (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows
+    if rows and datetime.fromisoformat(first_due(rows[-1])) > ctx.now:
+        due_by_now = call.with_query(until=_timestamp(ctx.now.replace(second=59)))
+        rows = [*rows, *(await ctx.read(due_by_now, fresh_s=SLOW_REFRESH_S)).rows]
+    return max(rows, key=_ended_at, default=None)
 
 
 def _ended_at(run: AnyRun) -> str:

@@ -46,11 +46,17 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
     call = api.runs(limit=ROWS).with_query(**query)
     unfinished = await ctx.count_unfinished(call) if "outstanding" in query else ""
-    later = call.with_query(since=_second_after(opened_at), limit=MAX_NEWER) if is_newest else None
-    fetched, (early, newer), status = await asyncio.gather(
-        _load_rows(ctx, call.with_query(**bounds)), _load_later(ctx, later), ctx.full_status()
+    since = max(query.get("since", ""), _second_after(opened_at))
+    later_call = call.with_query(since=since, limit=MAX_NEWER) if is_newest else None
+    fetched, later, status = await asyncio.gather(
+        _load_rows(ctx, call.with_query(**bounds)), _load_later(ctx, later_call), ctx.full_status()
     )
-    if early and fetched.value is not None:
+    # A run is early if its scheduled time is still to come, as after `shift`.
+    early = [row for row in later.rows if datetime.fromisoformat(first_due(row)) > ctx.now]
+    newer = len(later.rows) - len(early)
+    if early and not newer and later.next_page:
+        fetched = later  # its cursor leads through the other early runs to the rest
+    elif early and fetched.value is not None:
         fetched = replace(fetched, value=[*early, *fetched.rows])
     filters = {name: params[name] for name in FILTERS if params.get(name)}
     counts_all = not query.keys() - {"state"} and not ctx.session.is_namespace_scoped
@@ -64,7 +70,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
         "unfinished": unfinished,
         "last_lines": await fetch_failure_lines(ctx, fetched.rows),
         "newer": newer,
-        "most_newer": MAX_NEWER,
+        "has_more_newer": len(later.rows) == MAX_NEWER,
         "top": opened_at,
         "chosen": filters,
         "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
@@ -89,13 +95,8 @@ def _second_after(timestamp: str) -> str:
     return (datetime.fromisoformat(timestamp) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-async def _load_later(ctx: PageContext, call: Read[list[RunOrRange]] | None) -> tuple[list[RunOrRange], int]:
-    """Fetch the rows that are scheduled after the page was opened. Return the early ones, and the number of others.
-
-    A run is early if its scheduled time is still to come, as after `shift`.
-    """
+async def _load_later(ctx: PageContext, call: Read[list[RunOrRange]] | None) -> Fetched[list[RunOrRange]]:
+    """Fetch the rows that are scheduled after the page was opened."""
     if call is None:
-        return [], 0
-    fetched = await (ctx.read(call, fresh_s=FRESH_S) if "top" in ctx.params else ctx.fetch(call, PAGE_WAIT_S))
-    early = [row for row in fetched.rows if datetime.fromisoformat(first_due(row)) > ctx.now]
-    return early, len(fetched.rows) - len(early)
+        return Fetched()
+    return await (ctx.read(call, fresh_s=FRESH_S) if "top" in ctx.params else ctx.fetch(call, PAGE_WAIT_S))

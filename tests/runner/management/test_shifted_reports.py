@@ -7,10 +7,12 @@ import asyncio
 import json
 import re
 from datetime import datetime
+from html import unescape
 from random import Random
 
 import pytest
 
+from fencepost.console.pages.runs import MAX_NEWER
 from fencepost.process.schedule_follower import ScheduleFollower
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.ids import format_timestamp
@@ -21,7 +23,8 @@ from tests.support.console import console
 from tests.support.deployments import toml_file
 from tests.support.live_management import NAME
 from tests.support.management import decoded
-from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms, text_of
+from tests.support.occurrences import JOB
+from tests.support.payroll import NEXT, PAYROLL, PAYSLIPS, PREVIOUS, Payroll, closed, ms, text_of
 from tests.support.recovering import Person
 from tests.support.required import Site
 
@@ -174,6 +177,26 @@ async def test_the_console_lists_a_run_that_started_before_its_scheduled_time(pa
         page = await site.get(path)
     assert desk.record("01-25").run_id in page
     assert "1 newer" not in page
+
+
+async def test_the_console_lists_more_early_runs_than_fit_on_a_page():
+    names = [f"branch{n}" for n in range(MAX_NEWER)]
+    payrolls = [PAYROLL | {"name": name, "shift": PREVIOUS} for name in names]
+    report = JOB | {"name": "report", "cron": "50 11 23 * *"}
+    desk = await Desk.declared(PREVIOUS, *payrolls, report)
+    desk.live_until("01-23 12:00")
+    incident.set_peers(desk.owner.node, incident.PEERS)
+    async with console((desk.owner, desk.follower)) as site:
+        await site.sign_in()
+        first = await site.get("runs")
+        second = await site.get(unescape(re.search(r'href="./([^"]+)" rel="next"', first)[1]))
+        assert "No matches" in await site.get(f"runs?since={MONDAY}")
+        overview = await site.get()
+        assert re.search(r"The latest success was <time[^>]*>10 min ago", overview)
+        bar = await site.get(unescape(re.search(r'href="./(runs[^"]*since=2026-01-23T09%3A00[^"]*)"', overview)[1]))
+        assert desk.record("01-25", "branch7").run_id in bar
+    listed = re.findall(r'href="./schedules/demo/(\w+)"', first + second)
+    assert (sorted(listed[:-1]), listed[-1]) == (sorted([*names, "tick"]), "report")
 
 
 async def test_the_overview_lists_a_payday_in_the_hour_before_its_shifted_time():
