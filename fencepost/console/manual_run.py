@@ -8,6 +8,7 @@ from fencepost.client import api
 from fencepost.console.cautions import load_second_run
 from fencepost.console.chains import Fetch
 from fencepost.console.context import PageContext
+from fencepost.console.output import fetch_failure_lines
 from fencepost.console.param_form import param_input, submitted_values
 from fencepost.console.unsettled_runs import unsettled_runs
 from fencepost.models.schedules import ManualBody, Triggered, TriggerPreview
@@ -38,6 +39,7 @@ async def load_dialog(ctx: PageContext) -> Mapping[str, object]:
         "preview": preview,
         "timezone": row and row.timezone,
         "outstanding": [] if period else [each.outstanding for each in listed.rows if each.outstanding],
+        "outstanding_errors": {} if period else await fetch_failure_lines(ctx, listed.rows),
     }
     # These cautions are about an extra run. Under `once`, a run replaces its occurrence or is refused.
     if has_once:

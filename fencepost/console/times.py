@@ -114,9 +114,12 @@ class Times:
         text = format_age((self.now - parse_time(timestamp)).total_seconds(), kind)
         return Markup('<time datetime="{}" data-age="{}">{}</time>').format(timestamp, kind, text)
 
-    def message_html(self, text: str) -> Markup:
-        """Escape a message, localizing its timestamps and rendering backticks as code."""
-        first = _TIMESTAMP.search(text)
+    def message_html(self, text: str, after: str | None = None) -> Markup:
+        """Escape a message, localizing its timestamps and rendering backticks as code.
+
+        `after` is a timestamp that the page shows just before the message; see `then`.
+        """
+        first = _TIMESTAMP.search(f"{after or ''} {text}")
         return Markup("").join(self._format_token(each, first[0] if first else "") for each in _TOKENS.split(text))
 
     def elapsed(self, started_at: str | None, ended_at: str | None) -> str | None:

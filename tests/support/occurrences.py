@@ -110,9 +110,10 @@ class ScheduleDriver:
         self.commands.append(queries.target(self.db, run.digest).argv[0])
         return run_id, n
 
-    def finish(self, attempt, *, succeeded=True):
+    def finish(self, attempt, *, succeeded=True, tail=""):
         """Report the exit of an attempt that `start` returned."""
         result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": int(not succeeded)}
+        result["tail"] = tail
         report = Finish(
             run_id=attempt[0], attempt=attempt[1], incarnation="a", ledger="l", ended_ms=self.clock.now_ms, **result
         )

@@ -71,6 +71,17 @@ async def test_the_dialog_and_its_result_give_the_shifted_date():
             assert "due Sun 25 Jan 09:00, which is shifted to Fri 23 Jan 09:00." in words(page)
 
 
+async def test_a_payday_that_failed_today_is_shown_with_both_days_and_its_error():
+    payroll = await Payroll.declared(PREVIOUS, once={"id": "payroll", "per": "month"})
+    payroll.live_until("01-23", work=False)
+    payroll.finish(payroll.start(), succeeded=False, tail="the bank refused")
+    async with console((payroll.owner, payroll.follower)) as pages:
+        await pages.sign_in()
+        for path in ("act/trigger?schedule=demo/tick", "schedules/demo/tick", f"runs/{payroll.record('01-25').run_id}"):
+            text = words(await pages.get(path))
+            assert ("It was shifted to today 09:00." in text, "the bank refused" in text) == (True, True), path
+
+
 async def test_a_paid_month_does_not_wait_for_the_end_of_a_freeze():
     payroll = await Payroll.declared(PREVIOUS, once={"id": "payroll", "per": "month"})
     await payroll.change("trigger")
