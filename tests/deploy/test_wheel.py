@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from tests.support.examples import at_local_noon
+from tests.support.examples import at_local_noon, write_python_examples
 from tests.support.manual import broken_links
 from tests.support.processes import HANG_S, wait_for
 
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 FILES = dict(re.findall(r"^```\w+\n# (\w+\.\w+)\n(.*?)^```$", README, re.MULTILINE | re.DOTALL))
-"""The files that the README tells its reader to save, by name."""
+"""The files that the README tells its reader to save, by name. Of `jobs.py`, this is the part to append."""
 PINS = re.findall(r"^[a-z][\w-]*==\S+", (ROOT / "requirements.lock").read_text(), re.MULTILINE)
 
 
@@ -148,14 +148,17 @@ def test_the_wheel_runs_the_readme_examples(wheel, tmp_path_factory):
     env = user_environment(venv)
     project = tmp_path_factory.mktemp("project")
     # The schedule must not be due during the test.
-    (project / "jobs.py").write_text(at_local_noon(FILES["jobs.py"]))
-    (project / "test_jobs.py").write_text(FILES["test_jobs.py"])
+    write_python_examples("README.md", project)
+    (project / "jobs.py").write_text(at_local_noon((project / "jobs.py").read_text()))
+    pay = readme_command("fencepost trigger billing")
 
     with dev(readme_command("fencepost dev --tasks"), project, env) as output:
         wait_for("the schedule", lambda: "billing/payout" in output.read_text())
-        run(*readme_command("fencepost trigger"), cwd=project, env=env)
+        run(*readme_command("fencepost trigger shop"), cwd=project, env=env)
+        run(*pay, cwd=project, env=env)
         wait_for("the result", lambda: "billing/payout Succeeded" in output.read_text())
-        assert subprocess.run(readme_command("fencepost trigger"), cwd=project, env=env, check=False).returncode == 1
+        assert subprocess.run(pay, cwd=project, env=env, check=False).returncode == 1
+    assert "mailing the daily digest" in output.read_text()
     assert output.read_text().count("paying out eu") == 1
     assert "1 passed" in run("pytest", cwd=project, env=env)
     assert_runs_the_readme_schedule(env, tmp_path_factory.mktemp("commands"))

@@ -28,7 +28,7 @@ volume_state() {
       *'"exitCode":0'*) echo used; return ;;
       *ImagePullBackOff* | *ErrImage* | *InvalidImageName*)
         fail "$1 cannot pull its image. Correct image or imagePullSecrets, run \`helm upgrade\` without --wait, then" \
-          "  kubectl -n $namespace delete pod -l app.kubernetes.io/instance=$release --field-selector status.phase=Pending" \
+          "  kubectl -n $namespace delete pod -l app.kubernetes.io/instance=$release --field-selector status.phase=Pending --wait=false" \
           "and repeat this command." ;;
       *CrashLoopBackOff*) fail "$1 cannot start; see \`kubectl -n $namespace logs $1 -c setup\`" ;;
     esac
