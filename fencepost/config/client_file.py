@@ -41,13 +41,13 @@ class ClientConfig:
 
 
 class _ClientTlsForm(Struct, forbid_unknown_fields=True):
-    ca: str
+    ca: str  # path: PEM file with the CA that signed the console's certificate.
 
 
 class _ClientForm(Struct, forbid_unknown_fields=True):
-    management_urls: list[str]
-    credential: str
-    tls: _ClientTlsForm | None = None
+    management_urls: list[str]  # URLs: The voters' `listen.management` addresses, or their consoles.
+    credential: str  # path: Token file; mode 0600.
+    tls: _ClientTlsForm | None = None  # Without it, HTTPS uses the system's CAs.
 
 
 def find_client_source(environ: Mapping[str, str]) -> ClientSource | None:

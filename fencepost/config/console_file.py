@@ -59,20 +59,20 @@ class ConsoleConfig:
 
 
 class _TlsForm(Struct, forbid_unknown_fields=True):
-    certificate: str
-    key: str
+    certificate: str  # path: Certificate chain. It and the key are reloaded when they change.
+    key: str  # path: Private key; mode 0600.
 
 
 class _ConsoleForm(Struct, forbid_unknown_fields=True):
-    management_urls: list[str]
-    listen: str
-    cluster: str
-    stage: str | None = None
-    colour: Colour = "violet"
-    url: str | None = None
+    management_urls: list[str]  # URLs: The voters' `listen.management` addresses.
+    listen: str  # address: Requires `tls` unless on loopback.
+    cluster: str  # Display name.
+    stage: str | None = None  # Label such as `production`.
+    colour: Colour = "violet"  # Accent colour, to distinguish clusters.
+    url: str | None = None  # Public `https://` URL behind a proxy; may include a path.
     tls: _TlsForm | None = None
-    api: bool = False
-    token_header: str | None = None
+    api: bool = False  # Serve the `/v1` API to remote clients.
+    token_header: str | None = None  # The `X-` header in which a single sign-on proxy supplies each user's token.
 
 
 def load_console(path: Path) -> ConsoleConfig:

@@ -1,6 +1,7 @@
 """Loads and validates node.toml and worker.toml.
 
 Paths are relative to the file that contains them. Credentials are read here, and never appear in messages or reprs.
+The comment beside each key of a form, here and in the other modules, is its row in docs/reference/configuration.md.
 """
 
 import hashlib
@@ -186,78 +187,78 @@ class WorkerOverrides:
 
 
 class _ListenForm(Struct, forbid_unknown_fields=True):
-    cluster: str
-    admission: str
-    management: str
-    probes: str | None = None
-    hosts: list[str] = []
+    cluster: str  # address: For other voters. Keep it private.
+    admission: str  # address: For workers. Keep it private.
+    management: str  # address: For the CLI and HTTP API; loopback only. Must match clients' `management_urls`.
+    probes: str | None = None  # address: For remote health checks and metrics.
+    hosts: list[str] = []  # Host names that management accepts besides `localhost`, for proxies.
 
 
 class _AdmissionForm(Struct, forbid_unknown_fields=True):
-    urls: list[str]
-    balancer: str | None = None
+    urls: list[str]  # URLs: Every voter's `listen.admission` as workers reach it, to redirect them to the owner.
+    balancer: str | None = None  # URL of a TCP load balancer before those listeners.
 
 
 class _CredentialsForm(Struct, forbid_unknown_fields=True):
-    cluster: str
+    cluster: str  # path: Token shared by the voters; mode 0600.
 
 
 class _PrincipalForm(Struct, forbid_unknown_fields=True):
-    name: str
-    role: Literal["operator", "recovery", "inspector", "viewer", "worker"]
-    file: str
-    namespaces: list[str] | None = None
-    pools: list[str] | None = None
-    rate_limit: RateLimit | None = None
+    name: str  # name: Unique name, used in the audit log. For a worker, its `name`.
+    role: Literal["operator", "recovery", "inspector", "viewer", "worker"]  # See roles.
+    file: str  # path: File with a unique token of at least 16 random characters; mode 0600.
+    namespaces: list[str] | None = None  # names: Namespaces it may access.
+    pools: list[str] | None = None  # names: The pools whose jobs a worker may run.
+    rate_limit: RateLimit | None = None  # Changes per second, 1 to 100,000, including jobs.
 
 
 class _NodeForm(Struct, forbid_unknown_fields=True):
-    name: str
-    cluster_id: str
-    data_dir: str
+    name: str  # name: This voter's entry in `[voters]`. Never change it.
+    cluster_id: str  # Cluster UUID. Never change it.
+    data_dir: str  # path: Raft log and checkpoint.
     listen: _ListenForm
-    voters: dict[str, str]
+    voters: dict[str, str]  # Name and URL of every voter. URLs may change; names may not.
     admission: _AdmissionForm
     credentials: _CredentialsForm
-    principal: list[_PrincipalForm]
-    timing: dict[str, float | str] = {}
-    tls: NodeTlsForm | None = None
-    insecure_network: InsecureNetwork | None = None
-    announce: bool = False
-    log_url: str | None = None
-    console_url: str | None = None
+    principal: list[_PrincipalForm]  # File-based credentials.
+    timing: dict[str, float | str] = {}  # Timeouts, in seconds or as durations such as `"150ms"`.
+    tls: NodeTlsForm | None = None  # Required to listen beyond loopback.
+    insecure_network: InsecureNetwork | None = None  # Waives TLS on an encrypted network such as WireGuard.
+    announce: bool = False  # Send this voter's own URLs to the other voters.
+    log_url: str | None = None  # URL template that links runs to a log system.
+    console_url: str | None = None  # The console's address, to which notifications link.
     job_quota: dict[str, JobQuotaForm] = {}
     remote_access: RemoteAccessForm | None = None
 
 
 class _WorkerListenForm(Struct, forbid_unknown_fields=True):
-    probes: str
+    probes: str  # address: For health checks, over plain HTTP.
 
 
 class _WorkerForm(Struct, forbid_unknown_fields=True):
-    name: str
-    slots: int | SlotsForm
-    data_dir: str
-    admission_urls: list[str]
-    credential: str
-    pools: list[str] | None = None
-    users: list[str] = []
-    default_user: str | None = None
-    serves: list[Kind] | None = None
-    copies: bool = False
-    host_id: str | None = None
-    log_output: bool = False
-    max_output_mib: int = OutputLimits().max_bytes >> 20
-    max_output_files: int = OutputLimits().max_files
-    exit_when_stuck: bool = False
-    max_memory_mib: Annotated[int, Meta(ge=1)] | None = None
-    secrets: str = "secrets"
-    networks: list[str] = []
-    proxy: ProxyForm | None = None
-    kubernetes: KubernetesForm | None = None
-    timing: dict[str, float | str] = {}
-    tls: WorkerTlsForm | None = None
-    listen: _WorkerListenForm | None = None
+    name: str  # name: Name of its credential. Do not change it while it has jobs.
+    slots: int | SlotsForm  # Concurrent attempts, 1 to 10,000, plus up to four notifications.
+    data_dir: str  # path: Job output, and the worker's ledger.
+    admission_urls: list[str]  # URLs: The `listen.admission` addresses of all voters, or a load balancer.
+    credential: str  # path: Token file; mode 0600.
+    pools: list[str] | None = None  # names: Serve only these of the credential's pools.
+    users: list[str] = []  # Other users that commands may run as. Requires root.
+    default_user: str | None = None  # User of commands that name none; without it, the worker's.
+    serves: list[Kind] | None = None  # Job types to accept. Pods need `[kubernetes]`.
+    copies: bool = False  # Lets several instances share this file.
+    host_id: str | None = None  # Recorded with each attempt instead of the host name.
+    log_output: bool = False  # Also write job output to the worker's log.
+    max_output_mib: int = OutputLimits().max_bytes >> 20  # Space for the output of finished jobs, per instance.
+    max_output_files: int = OutputLimits().max_files  # Files and directories for that output, per instance.
+    exit_when_stuck: bool = False  # Exit for a restart when stuck tasks hold every slot.
+    max_memory_mib: Annotated[int, Meta(ge=1)] | None = None  # Exit for a restart above this resident memory.
+    secrets: str = "secrets"  # path: Secrets directory.
+    networks: list[str] = []  # networks: Private networks allowed for webhooks and remote jobs.
+    proxy: ProxyForm | None = None  # Outbound HTTP proxy.
+    kubernetes: KubernetesForm | None = None  # Enables the pod engine.
+    timing: dict[str, float | str] = {}  # Timeouts.
+    tls: WorkerTlsForm | None = None  # Required if voters have `[tls]`. Otherwise HTTPS uses the system's CAs.
+    listen: _WorkerListenForm | None = None  # Without it, the worker opens no port.
 
 
 def load_node(path: Path) -> NodeConfig:

@@ -17,10 +17,10 @@ class KubernetesForm(Struct, forbid_unknown_fields=True):
     """The table as written."""
 
     allow: list[AllowRule]
-    in_cluster: bool = False
-    service_account_dir: str | None = None
-    kubeconfig: str | None = None
-    context: str | None = None
+    in_cluster: bool = False  # Authenticate as the service account of the worker's pod.
+    service_account_dir: str | None = None  # path: With `in_cluster`: a nonstandard mount of `token` and `ca.crt`.
+    kubeconfig: str | None = None  # path: A kubeconfig file with an HTTPS server.
+    context: str | None = None  # With `kubeconfig`: a context other than the current one.
 
 
 def served_kinds(file: TomlFile, serves: Sequence[Kind] | None, form: KubernetesForm | None) -> tuple[Kind, ...] | None:

@@ -18,12 +18,12 @@ from fencepost.worker.protocol.http_rules import HOSTNAME, Unsendable, split_url
 
 
 class ProxyForm(Struct, forbid_unknown_fields=True):
-    """The table as written; `credential` names a file that contains `USER:PASSWORD`."""
+    """The table as written."""
 
-    url: str
-    credential: str | None = None
-    hosts: list[str] = []
-    bypass: list[str] = []
+    url: str  # `http://HOST:PORT`.
+    credential: str | None = None  # path: File containing `USER:PASSWORD`; mode 0600.
+    hosts: list[str] = []  # Names that the proxy resolves; exempt from `networks`.
+    bypass: list[str] = []  # Hosts contacted directly.
 
 
 def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:

@@ -15,8 +15,8 @@ from fencepost.config.values import resolve_path
 class RemoteAccessForm(Struct, forbid_unknown_fields=True):
     """`remote_access` as it is written."""
 
-    port: Annotated[int, Meta(ge=1, le=HIGHEST_PORT)]
-    certificate: str | None = None
+    port: Annotated[int, Meta(ge=1, le=HIGHEST_PORT)]  # The consoles' HTTPS port, at each host in `[voters]`.
+    certificate: str | None = None  # path: Where this voter writes its console's certificate and key, with mode 0640.
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,29 +26,18 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 
 class NodeTlsForm(Struct, forbid_unknown_fields=True):
-    """`[tls]` of a voter.
+    """`[tls]` of a voter."""
 
-    Attributes:
-        ca: path of the trusted CA certificates, including the cluster's own.
-        key: path of the cluster CA's key.
-        admission: False if a local proxy terminates TLS for workers.
-    """
-
-    ca: str
-    key: str
-    admission: bool = True
+    ca: str  # path: Trusted CA certificates, including the cluster's.
+    key: str  # path: CA private key; mode 0600.
+    admission: bool = True  # Set to `false` if a local proxy terminates TLS for workers.
 
 
 class WorkerTlsForm(Struct, forbid_unknown_fields=True):
-    """`tls` of a worker.
+    """`tls` of a worker."""
 
-    Attributes:
-        ca: path of the trusted CA certificates.
-        certificate: path of the certificate and key that it renews; omitted if a proxy requires no client certificate.
-    """
-
-    ca: str
-    certificate: str | None = None
+    ca: str  # path: Trusted CA certificates.
+    certificate: str | None = None  # path: Client certificate and key; mode 0600, writable for renewal.
 
 
 @dataclass(frozen=True, slots=True)

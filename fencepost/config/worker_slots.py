@@ -11,15 +11,15 @@ from fencepost.worker.protocol.slots import MAX_SLOTS, Places
 
 
 class SlotsForm(Struct, forbid_unknown_fields=True):
-    """The `slots` table; `other` is shared by all kinds that are not listed."""
+    """The `slots` table."""
 
-    command: int | None = None
-    webhook: int | None = None
-    task: int | None = None
-    remote: int | None = None
-    pod: int | None = None
-    other: int | None = None
-    pool: dict[str, int] = {}
+    command: int | None = None  # Slots for commands.
+    webhook: int | None = None  # Slots for webhooks.
+    task: int | None = None  # Slots for Python tasks.
+    remote: int | None = None  # Slots for remote jobs.
+    pod: int | None = None  # Slots for Kubernetes pods.
+    other: int | None = None  # Shared by unlisted types. Required unless every served type is listed.
+    pool: dict[str, int] = {}  # Slots for each pool, of any type.
 
 
 def parse_slots(

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 from fencepost.cluster.ports import Timing as RaftTiming
@@ -17,12 +18,23 @@ from fencepost.worker.engine import outcome_table
 from fencepost.worker.engine.outcome_table import Ending
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.timing import Timing as WorkerTiming
-from tests.project import diagrams, http_reference, python_reference, trusted_files
+from tests.project import (
+    chart_reference,
+    configuration_reference,
+    diagrams,
+    http_reference,
+    metrics_reference,
+    python_reference,
+    trusted_files,
+)
 from tests.project.docstring_tables import timing_rows
 from tests.project.introductions import INTRODUCTIONS
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
+    DOCS / "reference" / "configuration.md": [*configuration_reference.FORMS],
+    DOCS / "reference" / "helm-chart.md": ["chart_values"],
+    DOCS / "reference" / "metrics-and-health-checks.md": [*metrics_reference.GROUPS],
     DOCS / "reference" / "required-work.md": ["cautions"],
     DOCS / "reference" / "run-states.md": ["run_states", "attempt_path", "outcomes"],
 }
@@ -55,6 +67,9 @@ def regenerate_tables(page: str) -> str:
         "attempt_path": diagrams.draw_attempt_path,
         "trusted_sizes": lambda: trusted_files.sizes_table(page),
         "named_files": lambda: trusted_files.named_files_table(page),
+        "chart_values": lambda: _markdown_table(chart_reference.HEADS, chart_reference.rows()),
+        **{name: partial(configuration_keys, name) for name in configuration_reference.FORMS},
+        **{name: partial(metrics, name) for name in metrics_reference.GROUPS},
     }
     return TABLE.sub(lambda found: f"{found[1]}\n{tables[found[2]]()}\n\n", page)
 
@@ -77,6 +92,17 @@ def generated_pages() -> dict[Path, str]:
         DOCS / path: f"{NOTICE}\n" + "\n\n".join((INTRODUCTIONS[path], *blocks)) + "\n"
         for path, blocks in pages.items()
     }
+
+
+def configuration_keys(form: str) -> str:
+    """Return the Markdown table of a configuration struct's keys."""
+    rows = configuration_reference.rows(configuration_reference.FORMS[form])
+    return _markdown_table(configuration_reference.HEADS, rows)
+
+
+def metrics(group: str) -> str:
+    """Return the Markdown table of a group of metrics."""
+    return _markdown_table(metrics_reference.HEADS, metrics_reference.rows()[group])
 
 
 def attempts() -> str:

@@ -12,13 +12,13 @@ holdClusterVersion: 0
 clusterDomain: cluster.local
 # Use "[::]" on IPv6 clusters.
 listenHost: 0.0.0.0
-# Labels for every object and pod.
+# Labels for every object and pod, except the volume claims. The chart's own labels take precedence.
 commonLabels: {}
-# Leave out the fixed user and group IDs, for a platform that assigns them, such as OpenShift.
+# Leave out the fixed user and group IDs. The platform must then set runAsUser and fsGroup, as OpenShift does.
 platformAssignsIds: false
 
 voter:
-  # An upgrade alone cannot change these; see "Grow a volume". An empty className selects the default class.
+  # An upgrade alone cannot change this; see "Grow a volume". An empty className selects the default class.
   storage: {size: 10Gi, className: ""}
   # No two voters share a value of this node label. Empty allows a single-node trial.
   antiAffinityKey: kubernetes.io/hostname
@@ -29,9 +29,14 @@ voter:
   tolerations: []
   podAnnotations: {}
   podLabels: {}
+  # Entries for the main container's `env`.
   extraEnv: []
+  # Fields of the pod's security context. Those that you omit keep the chart's values.
   podSecurityContext: {}
+  # Fields of the containers' security context. Those that you omit keep the chart's values.
   securityContext: {}
+  # Your own account, to which the chart binds its roles, or annotations for one that the chart creates, as for a
+  # cloud identity. With neither, voters use the account `default`.
   serviceAccount: {existingName: "", annotations: {}}
   priorityClassName: ""
   # TOML added to each voter's configuration, such as `log_url` or a [timing] table.
@@ -47,8 +52,9 @@ worker:
   terminationGracePeriodSeconds: 40
   # Health checks, so that an upgrade stops at a worker that cannot connect. Needs an image of 0.7.0 or newer.
   probes: false
-  # These two apply to each worker.
+  # For each worker.
   storage: {size: 5Gi, className: ""}
+  # For each worker.
   slots: 100
   pools: [default]
   # Commands and tasks run inside the worker's container, where they can use its Kubernetes token to bypass `pods`.

@@ -40,11 +40,11 @@ _LATENESS: Final = "fencepost_schedule_lateness_seconds"
 _RUNS: Final = "fencepost_schedule_runs_total"
 _LEFT_OUT: Final = "fencepost_schedules_left_out"
 _FAMILIES: Final = {
-    _TROUBLED: ("gauge", "1 for a schedule that has not recovered from a problem."),
+    _TROUBLED: ("gauge", "1 after failed, missed, unknown or overdue, until the schedule recovers."),
     _SUCCEEDED: ("gauge", "When the latest successful run finished."),
     _DURATION: ("gauge", "Duration of the last attempt of the newest succeeded or failed run."),
     _EXPECTED: ("gauge", "Deadline for the next success, for schedules with expect."),
-    _LATENESS: ("gauge", "How long the oldest pending run has been due."),
+    _LATENESS: ("gauge", "Time since the oldest waiting run could have started, or 0."),
     _RUNS: ("counter", "Runs that reached this state, and skipped occurrences, since this voter started."),
     _STALLED: ("gauge", "1 for a schedule whose occurrences are blocked by an earlier run, or fall behind."),
     _LEFT_OUT: (
@@ -85,17 +85,17 @@ def load_series(load: PoolLoad, survey: SurveyForm | None, wall_ms: int, dropped
         _labelled_gauge("fencepost_pool_pending_runs", "Pending runs.", "pool", pending),
         _labelled_gauge("fencepost_pool_running_runs", "Active and Cancelling runs.", "pool", load.running),
         CounterMetricFamily(
-            "fencepost_log_lines_dropped", "Log lines that could not be written.", value=dropped_log_lines
+            "fencepost_log_lines_dropped", "Log lines lost to a blocked or closed stderr.", value=dropped_log_lines
         ),
     ]
     if load.startable is not None:
-        help_text = "Pending runs that more workers would start now."
+        help_text = "Pending runs that more workers would start now, within pool and endpoint limits."
         families.append(_labelled_gauge("fencepost_pool_startable_runs", help_text, "pool", load.startable))
     if survey is not None:
         since_s = {pool: datetime.fromisoformat(at).timestamp() for pool, at in survey.ready_since.items()}
         wall_s = wall_ms / 1000
         waits = {pool: max(0.0, wall_s - since_s.get(pool, wall_s)) if runs else 0.0 for pool, runs in pending.items()}
-        help_text = "How long the oldest run has needed nothing but a slot."
+        help_text = "How long the oldest run has needed nothing but a slot, or 0."
         families.append(_labelled_gauge("fencepost_pool_oldest_wait_seconds", help_text, "pool", waits))
     return generate_latest(_Families(families))
 
@@ -202,7 +202,7 @@ class _StatusCollector(Collector):
     def collect(self) -> Iterator[GaugeMetricFamily]:
         """Yield the cluster's status as gauges, omitting worker, overload and clock gauges if the status lacks them."""
         form = self._form
-        yield _gauge("fencepost_owner", "1 if this voter owns the checkpoint.", float(form.owner == form.node))
+        yield _gauge("fencepost_owner", "1 if this voter is the owner.", float(form.owner == form.node))
         yield _gauge("fencepost_epoch", "Epoch of the newest acquisition that this voter has applied.", form.epoch)
         yield _gauge("fencepost_revision", "Revision of this voter's checkpoint.", form.revision)
         yield _gauge("fencepost_term", "Raft term of this voter.", form.term)
@@ -220,7 +220,7 @@ class _StatusCollector(Collector):
             "fencepost_endpoint_unhealthy", unhealthy, "endpoint", {each.name: 1 for each in form.held_up}
         )
         connected = {each.name: each.connected for each in form.voters}
-        yield _labelled_gauge("fencepost_voter_connected", "1 for a connected voter.", "voter", connected)
+        yield _labelled_gauge("fencepost_voter_connected", "1 if connected to this voter.", "voter", connected)
         low = {each.name: each.disk_low for each in form.voters}
         yield _labelled_gauge("fencepost_voter_disk_low", "1 for a voter whose disk is nearly full.", "voter", low)
         offset = "By how much a voter's clock is ahead of this voter's."
@@ -255,10 +255,10 @@ class _StatusCollector(Collector):
             yield from _stranded_gauges(form.stranded, self._wall_s)
         if form.clock is not None:
             stepped = form.clock == ClockState.STEPPED.value
-            yield _gauge("fencepost_clock_stepped", "1 while a clock step pauses planning.", float(stepped))
+            yield _gauge("fencepost_clock_stepped", "1 while a clock jump stops scheduling.", float(stepped))
             behind = form.clock == ClockState.BEHIND.value
             yield _gauge(
-                "fencepost_clock_behind", "1 while the clocks are behind the checkpoint's time.", float(behind)
+                "fencepost_clock_behind", "1 while scheduling waits for clocks that are behind.", float(behind)
             )
 
 
@@ -304,7 +304,7 @@ def _condition_gauge(conditions: Iterable[ConditionForm]) -> GaugeMetricFamily:
         counts[each.name, each.severity, each.namespace or "", each.subject or "", symptom] += each.count
     family = GaugeMetricFamily(
         "fencepost_condition",
-        "The runs, jobs or schedules that a present condition stands for, or 1.",
+        "The number of runs, jobs or schedules that a present condition affects, or 1.",
         labels=["condition", "severity", "namespace", "subject", "symptom"],
     )
     for labels, count in counts.items():

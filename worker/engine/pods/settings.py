@@ -18,9 +18,9 @@ SERVICE_ACCOUNT_DIR: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount
 class AllowRule(Struct, frozen=True, forbid_unknown_fields=True):
     """Lets a Fencepost namespace, or all with `*`, run pods in a Kubernetes namespace under these service accounts."""
 
-    namespace: str
-    kubernetes_namespace: str
-    service_accounts: list[str]
+    namespace: str  # name: Fencepost namespace, or `"*"` for all.
+    kubernetes_namespace: str  # Where its pods may run. Keep it listed until they are cleaned up.
+    service_accounts: list[str]  # Service accounts that they may use.
 
 
 @dataclass(frozen=True, slots=True)
