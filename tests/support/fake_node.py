@@ -80,6 +80,7 @@ class FakeNode:
         self.others: list[PeerStatus] = []
         self.fails_trial: Callable[[ops.Op], bool] = lambda _: False
         self.refused = 0
+        self.committed_barriers = 0
         self.resigned: list[str] = []
         self.distrusted: list[str] = []
         self.transfers: list[float] = []
@@ -131,13 +132,15 @@ class FakeNode:
         return nullcontext(self.announced[-1])
 
     async def barrier(self) -> int:
+        index = await self.read_barrier()
+        self.committed_barriers += 1
+        return index
+
+    async def read_barrier(self) -> int:
         """Confirm leadership with one replication round and return the last log index."""
         self._require_leader()
         await self._replication_round()
         return len(self.log.commands) + 1
-
-    async def read_barrier(self) -> int:
-        return await self.barrier()
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         await asyncio.sleep(0)

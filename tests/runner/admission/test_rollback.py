@@ -87,6 +87,16 @@ def test_a_signed_mark_of_a_restricted_worker_halts_the_cluster(later_epochs, ev
     simulate(scenario)
 
 
+def test_evidence_counts_only_after_a_committed_barrier():
+    async def scenario():
+        async with reverted() as (one, seen):
+            before = one.node.committed_barriers
+            assert (await present(one, seen)).rollback
+            assert one.node.committed_barriers == before + 1
+
+    simulate(scenario)
+
+
 def test_later_permits_do_not_hide_the_loss():
     async def scenario():
         async with reverted() as (one, seen):

@@ -54,6 +54,16 @@ def test_an_owner_without_a_quorum_releases_nothing():
     simulate(scenario)
 
 
+def test_a_release_follows_a_committed_barrier():
+    async def scenario():
+        async with running(one := voter()):
+            before = one.node.committed_barriers
+            assert await is_released(one, DELETED)
+            assert one.node.committed_barriers == before + 1
+
+    simulate(scenario)
+
+
 def test_a_lost_attempt_of_a_known_run_is_evidence_until_the_attestation():
     assert not is_untracked(2, [attempt(n=1, state=AttemptState.UNKNOWN)])
     assert is_untracked(2, [attempt(n=1, state=AttemptState.QUIESCED)])

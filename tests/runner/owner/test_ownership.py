@@ -72,6 +72,7 @@ def test_an_acquisition_whose_reply_is_lost_is_tried_again_from_the_barrier() ->
             assert acquisitions(one.log) == ["node1", "node1"]
             assert one.runner.epoch == 2
             assert one.log.commands[1].expect_epoch == 1
+            assert one.node.committed_barriers == 2
 
     simulate(scenario)
 
