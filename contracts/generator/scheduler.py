@@ -43,8 +43,12 @@ HEADERS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
         {"type": "string", "pattern": "^[1-9][0-9]*$"},
     ),
     "X-Scheduled-For": (
-        "Scheduled time, not the time of sending. For a manual run, the trigger time.",
+        "Scheduled time, not the time of sending. For a manual run that names no period, the trigger time.",
         {"type": "string", "pattern": r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$"},
+    ),
+    "X-Scheduled-For-Local": (
+        "The same time in the schedule's time zone, with its UTC offset. Omitted if that zone is no longer known.",
+        {"type": "string", "pattern": r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?[+-]\d\d:\d\d(:\d\d)?$"},
     ),
     "X-Shifted-To": (
         "The time to which the schedule's `shift` moved the occurrence. Omitted if it was not moved.",
@@ -82,7 +86,7 @@ EVENT: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "http_status": ("Status of the endpoint's last response.", {"type": "integer"}),
     "text": ("Human-readable description with a suggested command.", {"type": "string"}),
 }
-OPTIONAL: Final = ("X-Shifted-To", "webhook-signature", "X-Signature")
+OPTIONAL: Final = ("X-Scheduled-For-Local", "X-Shifted-To", "webhook-signature", "X-Signature")
 ANSWERS: Final = {
     "2XX": (
         "Delivered. Once Fencepost has this response, only a redelivery by an operator or a restore from backup "

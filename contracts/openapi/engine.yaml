@@ -61,10 +61,19 @@ paths:
       - name: X-Scheduled-For
         in: header
         required: true
-        description: Scheduled time, not the time of sending. For a manual run, the trigger time.
+        description: Scheduled time, not the time of sending. For a manual run that names no period, the trigger
+          time.
         schema:
           type: string
           pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?Z$
+      - name: X-Scheduled-For-Local
+        in: header
+        required: false
+        description: The same time in the schedule's time zone, with its UTC offset. Omitted if that zone is no
+          longer known.
+        schema:
+          type: string
+          pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})?[+-]\d\d:\d\d(:\d\d)?$
       - name: X-Shifted-To
         in: header
         required: false

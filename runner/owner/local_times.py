@@ -92,8 +92,8 @@ def _offset_s(
 
 def with_offset(db: sqlite3.Connection, memory: CheckpointCache, candidate: Claimable) -> Claimable:
     """Add the offset that a stored run's claim will carry."""
-    if candidate.lane != Lane.SCHEDULE or candidate.kind == "webhook":
-        return candidate  # it is in UTC, or receives no local time
+    if candidate.lane != Lane.SCHEDULE:
+        return candidate  # it is in UTC
     run = memory.run(db, candidate.run_id)
     assert run is not None, "it was listed a moment ago"
     return replace(candidate, utc_offset_s=find_offset_s(db, memory, run))

@@ -20,7 +20,7 @@ from tests.support.receiver import delivery_claim, receiver, run_delivery, webho
 HERE = Path(__file__).parent
 YAML = HERE.parents[1] / "contracts" / "openapi" / "scheduler.yaml"
 VECTORS: dict[str, Any] = json.loads((HERE / "webhook_vectors.json").read_text())
-FROZEN = "3ce1c4277dc169948a4f134be5f1b30909e095b57163f457ab4ccba2c4521164"
+FROZEN = "bf768d00b3fcdbafec45e88a4073d4aa598c53b758e67ac63b2da764c47346c8"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
@@ -73,13 +73,13 @@ async def test_a_worker_sends_only_documented_headers(tmp_path: Path) -> None:
     write_secret(tmp_path, "key", VECTORS["delivery"]["secrets"][0])
     made = replace(delivery_claim("", sign_with=("key",)), idempotency_key=VECTORS["keys"][0]["key"])
     async with receiver() as at, webhook_engine(tmp_path) as engine:
-        for secrets, shifted_to in ((("key",), "2025-12-31T00:00:00Z"), ((), UNSET)):
+        for secrets, shifted_to, offset_s in ((("key",), "2025-12-31T00:00:00Z", -12_600), ((), UNSET, UNSET)):
             assert made.endpoint is not None
             endpoint = replace(made.endpoint, url=at.url, sign_with=secrets)
-            await run_delivery(engine, replace(made, endpoint=endpoint, shifted_to=shifted_to))
+            await run_delivery(engine, replace(made, endpoint=endpoint, shifted_to=shifted_to, utc_offset_s=offset_s))
     signed, unsigned = at.received
     assert set(signed.names()) - OF_THE_CONNECTION == {name.lower() for name in HEADERS}
     assert set(signed.names()) - set(unsigned.names()) == {name.lower() for name in OPTIONAL}
     for name, (_, schema) in HEADERS.items():
         assert list(validation_errors(schema, signed[name], document())) == []
-    assert {*RESERVED_HEADERS, "X-Shifted-To"} == set(HEADERS)
+    assert {*RESERVED_HEADERS, "X-Scheduled-For-Local", "X-Shifted-To"} == set(HEADERS)

@@ -63,5 +63,22 @@ def test_the_request_for_a_named_period_has_the_scheduled_time_of_its_occurrence
         for kind in kinds:
             assert cluster.call("trigger", f"hr/{kind}", "--period", str(year)).returncode == 0
         wait_for("both requests", lambda: len(hooks.received) == len(kinds))
-    times = [requests[0].headers["x-scheduled-for"] for requests in hooks.received.values()]
-    assert times == [f"{year}-06-30T15:00:00Z"] * len(kinds)
+    for first, *_ in hooks.received.values():
+        assert first.headers["x-scheduled-for"] == f"{year}-06-30T15:00:00Z"
+        assert first.headers["x-scheduled-for-local"] == f"{year}-07-01T00:00:00+09:00"
+
+
+def test_a_backfilled_request_has_its_local_time(tmp_path):
+    year, kinds = datetime.now(UTC).year - 1, ("webhook", "remote")
+    with (
+        closing(WebhookReceiver(tmp_path)) as hooks,
+        running_cluster(tmp_path, made=loopback_cluster(tmp_path)) as cluster,
+    ):
+        hooks.answer = lambda _path, _request: 400
+        cluster.apply("".join(REQUESTED.format(kind=kind, url=hooks.url) for kind in kinds))
+        for kind in kinds:
+            done = cluster.call("backfill", f"hr/{kind}", "--from", f"{year}-06-01", "--to", f"{year}-08-01")
+            assert done.returncode == 0, done.stderr
+        wait_for("both requests", lambda: len(hooks.received) == len(kinds))
+    for first, *_ in hooks.received.values():
+        assert first.headers["x-scheduled-for-local"] == f"{year}-07-01T00:00:00+09:00"

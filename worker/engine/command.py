@@ -6,14 +6,11 @@ import pwd
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from types import MappingProxyType
 from typing import Final, Self
 from weakref import WeakValueDictionary
-
-from msgspec import UNSET
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
@@ -37,7 +34,7 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.shifted_time import shifted_local_time
+from fencepost.worker.engine.shifted_time import scheduled_local_time, shifted_local_time
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import BACKGROUND, Claim, CommandTarget, SecretName, StreamName
@@ -476,9 +473,7 @@ def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
         "FENCEPOST_FENCING_TOKEN": str(token),
         "FENCEPOST_IDEMPOTENCY_KEY": claim.idempotency_key,
     }
-    if claim.utc_offset_s is not UNSET:  # UTC in its place would be a plausible, wrong date
-        zone = timezone(timedelta(seconds=claim.utc_offset_s))
-        local_time = datetime.fromisoformat(claim.scheduled_for).astimezone(zone)
+    if local_time := scheduled_local_time(claim):
         variables["FENCEPOST_SCHEDULED_FOR_LOCAL"] = local_time.isoformat()
         variables["FENCEPOST_SHIFTED_TO"] = (shifted_local_time(claim) or local_time).isoformat()
     return variables

@@ -1,10 +1,17 @@
-"""The local time to which `shift` has moved a run."""
+"""A run's local time, and the local time to which `shift` has moved it."""
 
 from datetime import datetime, timedelta, timezone
 
 from msgspec import UNSET
 
 from fencepost.worker.protocol import Claim
+
+
+def scheduled_local_time(claim: Claim) -> datetime | None:
+    """Return a claim's scheduled time in its zone; None if that is unknown, because UTC would give a plausible, wrong date."""
+    if claim.utc_offset_s is UNSET:
+        return None
+    return datetime.fromisoformat(claim.scheduled_for).astimezone(timezone(timedelta(seconds=claim.utc_offset_s)))
 
 
 def shifted_local_time(claim: Claim) -> datetime | None:

@@ -18,6 +18,7 @@ from yarl import URL
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.proxy import host_matches
 from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.shifted_time import scheduled_local_time
 from fencepost.worker.protocol import Claim, RemoteTarget, SecretName, WebhookTarget
 from fencepost.worker.protocol.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol.targets import method_of
@@ -169,6 +170,8 @@ def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
         "webhook-id": claim.idempotency_key,
         "webhook-timestamp": str(now_ms // 1000),
     }
+    if local_time := scheduled_local_time(claim):
+        headers["X-Scheduled-For-Local"] = local_time.isoformat()
     if claim.shifted_to:
         headers["X-Shifted-To"] = claim.shifted_to
     return headers
