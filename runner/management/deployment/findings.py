@@ -283,6 +283,11 @@ class Finding:
     def rule(self) -> Rule:
         return RULES[self.code]
 
+    @property
+    def from_ms(self) -> int:
+        """The earliest commit that reports it. A check also looks ahead, in case an occurrence falls due meanwhile."""
+        return 0 if self.recorded is None else self.recorded.from_ms
+
 
 def _label_if_many(names: Sequence[str]) -> Sequence[str]:
     return names if len(names) <= _MAX_REPEATED else [f"{names[0]} and {len(names) - 1} more"]

@@ -321,9 +321,10 @@ def yearly(name="payout", once_id="annual"):
 
 
 @pytest.mark.parametrize("once_id", ["payout", "annual"])
-def test_a_change_from_monthly_to_yearly_warns_and_the_fresh_start_charges_the_year(tmp_path, once_id):
+@pytest.mark.parametrize("former_day", [5, 15, 18])
+def test_a_change_from_monthly_to_yearly_warns_and_the_fresh_start_charges_the_year(tmp_path, once_id, former_day):
     bank = Bank(tmp_path)
-    bank.start_with([payment("0 9 15 * *", "month")], "04-20T12:00")
+    bank.start_with([payment(f"0 9 {former_day} * *", "month")], "04-20T12:00")
     warning = bank.deploy(file=[yearly(once_id=once_id)], options=PLAIN)
     assert "hold 2026 under the new `once` too, so the occurrence of 2026-05-15T09:00:00Z will be skipped" in warning
     bank.follow(warning, "delete")

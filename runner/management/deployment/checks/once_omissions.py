@@ -212,10 +212,7 @@ def _warn(
         from_ms = max(from_ms, period.from_ms)
         caution = _caution_of(edit, former, period)
         recorded = schedule_ops.Finding(caution, from_ms, period.omission.at_ms)
-        # Another check may report this gap only for a later commit.
-        current = (
-            each for each in reported if each.recorded is None or each.recorded.from_ms <= max(from_ms, edit.now_ms)
-        )
+        current = (each for each in reported if each.from_ms <= max(from_ms, edit.now_ms))
         named = {each.caution.old_time for each in current if each.caution and each.code is Code.SKIPPED_PERIOD}
         from_ms = period.omission.at_ms
         if caution.old_time in named and caution.dates == _format_dates(*map(str, period.dates)):

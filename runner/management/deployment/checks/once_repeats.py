@@ -119,7 +119,9 @@ def check_inherited_period(edit: OnceEdit, reported: Sequence[Finding]) -> Itera
     """Warn if runs from before a new `once` hold the next occurrence's period, as after a change to `per = "year"`."""
     once, new = edit.spec.once, edit.calendar.timing
     former = next((each for each in edit.formers if each.row == edit.row), None)
-    if not once or former is None or former.row.spec.once == once or any(each.code in _REPEATS for each in reported):
+    if not once or former is None or former.row.spec.once == once:
+        return
+    if any(each.code in _REPEATS and each.from_ms <= edit.now_ms for each in reported):
         return
     following = next_run(new, edit.calendar.after_ms)
     if following is None or edit.once_on(day := day_of(new, following.at_ms)) != once or edit.is_done(day):
@@ -200,8 +202,7 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
     if following is None:
         return
     # Another check may report the repeat only for a later commit, when the old time has fallen due too.
-    repeats = (each.recorded for each in reported if each.code is Code.REPEATED_PERIOD)
-    until_ms = min([following.at_ms, *(0 if each is None else each.from_ms for each in repeats)])
+    until_ms = min([following.at_ms, *(each.from_ms for each in reported if each.code is Code.REPEATED_PERIOD)])
     freed = (_freed_holder(edit, former, once, following.at_ms) for former in edit.formers for once in former.onces)
     holder = next(filter(None, freed), None)
     stays_replaced = any(each.period.includes(day_of(new, following.at_ms)) for each in edit.replaced)
