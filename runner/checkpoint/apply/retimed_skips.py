@@ -88,6 +88,8 @@ def is_left_out(schedule: Schedule, record: Run | SkipRange) -> bool:
         return False
     if isinstance(record, Run):
         return record.state is RunState.SKIPPED and record.reason == PERIOD_OMITTED
+    if record.reason == "missed_window":  # a `shift` that comes too late records the occurrence that it did not move
+        return record.count == 1 and record.first_ms <= schedule.move_state.unmoved_until_ms
     awaits_new_upstream = (
         record.reason == NOT_SUCCEEDED and record.count == 1 and was_left_out(schedule, record.first_ms)
     )

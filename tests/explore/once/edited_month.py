@@ -90,8 +90,7 @@ def edit(rules, before, definition):
 def give_time(rules, state):
     """An item is withdrawn only if the new time is certain to run."""
     is_pause_in_the_way = state.is_paused and rules.a_paused_time_withdraws_nothing
-    stays = state.is_restored or is_pause_in_the_way or state.missed_day is not None
-    if stays:
+    if state.is_restored or is_pause_in_the_way:
         state = state._replace(needs_check=state.needs_check or rules.items_that_stay_need_a_check)
     elif rules.a_coming_time_withdraws:
         state = state._replace(is_outstanding=False)

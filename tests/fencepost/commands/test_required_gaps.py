@@ -135,6 +135,29 @@ def test_each_month_before_a_later_start_is_paid_or_outstanding(office, once, co
     assert (sorted(office.done["pay"]), office.outstanding()) == ([4, 5, 6, 7], [])
 
 
+def test_no_plain_rerun_repeats_an_omitted_month_that_was_triggered_before_its_former_time(office):
+    office.deploy(payroll(20))
+    office.live_until(4, 10)
+    office.deploy(payroll(20, start="2027-06-01"))
+    office.cli("trigger hr/payroll")
+    office.live_until(5, 25)
+    (april,) = (run for run in office.client.runs(state="Skipped") if run.scheduled_for.startswith("2027-04"))
+    assert "would probably repeat its work" in office.refused(f"rerun {april.run_id}")
+    assert "--may-have-run" in office.cli("rerun --namespace hr --outstanding")
+    office.live_until(5, 26)
+    assert (office.done["pay"], office.outstanding()) == ([4, 5], OMITTED)
+
+
+@EITHER
+def test_a_later_day_withdraws_the_month_for_which_a_shift_came_too_late(office, once):
+    office.deploy(payroll(25, **once), payslips("payroll"))
+    live_until_friday_noon(office)
+    office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    assert "no longer outstanding" in office.deploy(payroll(28, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
 @EITHER
 @pytest.mark.parametrize(
     ("keys", "paid", "items"),
