@@ -56,7 +56,8 @@ def test_tasks_commands_and_pods_get_the_local_time(monkeypatch, zone, scheduled
 
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    isolated = task_process._build_run({"task": "pay", "deadline_ms": None, "utc_offset_s": made.utc_offset_s})
+    request = {"task": "pay", "args": {}, "deadline_ms": None, "utc_offset_s": made.utc_offset_s}
+    isolated = task_process._build_run(request)
     assert isolated.shifted_to.isoformat() == shifted.isoformat()
 
     pod = moved(pod_claim(PodTarget(image="debian:13")), scheduled, shifted)
