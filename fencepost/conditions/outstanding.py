@@ -46,7 +46,10 @@ def key_of(namespace: str, name: str) -> ConditionKey:
     is_failed_work=True,
 )
 def _outstanding(status: StatusForm) -> Iterator[Finding]:
-    oldest = {(each.namespace, each.schedule or each.task): each.at for each in reversed(status.outstanding)}
+    oldest = {
+        (each.namespace, each.schedule or each.task): each.shifted_to or each.at
+        for each in reversed(status.outstanding)
+    }
     for group in status.outstanding_groups:
         unit = "job" if group.schedule_id is None else "occurrence"
         is_running = group.stage == "rerunning" or group.upstream_problem == "running"

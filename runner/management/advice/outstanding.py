@@ -171,6 +171,7 @@ def describe_cached(commit: Commit, record: Run | SkipRange, is_running: IsStill
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = replace(
         _without_advice(schedule, record),
+        shifted_to=_shifted_time(db, schedule, record),
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
         guidance=_sentences(_note_time(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
@@ -185,16 +186,20 @@ def _note_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRan
 
     Without them, a person checks the effects of the wrong period, or an overdue payment seems to have days to spare.
     """
+    shifted = _shifted_time(db, schedule, record)
+    if isinstance(record, SkipRange):
+        return f"The current definition shifts it to {shifted}." if shifted and record.count == 1 else None
+    if (stamp := stamp_of(record)) is not None and stamp.named_ms is not None:
+        return f"It was triggered for {period_label(stamp.once.per, stamp.period.first)}."
+    return f"It was shifted to {shifted}." if shifted else None
+
+
+def _shifted_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | UnsetType:
     if isinstance(record, Run):
-        if (stamp := stamp_of(record)) is not None and stamp.named_ms is not None:
-            return f"It was triggered for {period_label(stamp.once.per, stamp.period.first)}."
-        shifted = shifted_to(record)
-        return f"It was shifted to {shifted}." if shifted else None
+        return shifted_to(record)
     # A skip stores no shifted time, so this is the one that a backfill would have.
     moved_ms = due_ms(coverage.root_of(db, schedule), record.first_ms)
-    if record.count > 1 or moved_ms == record.first_ms:
-        return None
-    return f"The current definition shifts it to {format_timestamp(moved_ms)}."
+    return UNSET if moved_ms == record.first_ms else format_timestamp(moved_ms)
 
 
 def _without_advice(schedule: Schedule, record: Run | SkipRange) -> OutstandingForm:

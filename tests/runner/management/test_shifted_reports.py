@@ -199,6 +199,17 @@ async def test_the_console_lists_more_early_runs_than_fit_on_a_page():
     assert (sorted(listed[:-1]), listed[-1]) == (sorted([*names, "tick"]), "report")
 
 
+@BOTH_WAYS
+async def test_the_overview_dates_a_failed_payday_by_its_shifted_time(shift, due):
+    desk = await Desk.declared(shift)
+    desk.live_until(f"{due[5:10]} 09:00", work=False)
+    desk.finish(desk.start(), succeeded=False)
+    desk.live_until(f"{due[5:10]} 12:00")
+    async with console((desk.owner, desk.follower)) as site:
+        await site.sign_in()
+        assert re.findall(r"began <time[^>]*>([^<]+)", await site.get()) == ["3 h ago"]
+
+
 async def test_the_overview_lists_a_payday_in_the_hour_before_its_shifted_time():
     desk = await Desk.declared(PREVIOUS)
     desk.live_until("01-23 08:30")
