@@ -26,9 +26,8 @@ def status(total=3, faults=(), **fields):
     """Return node1's status as the owner; `faults` apply to the last voters."""
     states = [{}] * (total - len(faults)) + list(faults)
     voters = [{"name": f"node{n}", "connected": True, "suffrage": "voter"} | each for n, each in enumerate(states, 1)]
-    return build(
-        StatusForm, {"node": "node1", "owner": "node1", "voters": voters, "timing": {"contact_s": 30}} | fields
-    )
+    own = {"node": "node1", "owner": "node1", "now": "2026-01-01T00:00:00Z"}
+    return build(StatusForm, own | {"voters": voters, "timing": {"contact_s": 30}} | fields)
 
 
 def problems(view):
