@@ -8860,6 +8860,7 @@ components:
       - worker
       - is_under_review
       - is_by_default
+      - since
       properties:
         namespace:
           type: string
@@ -8909,6 +8910,12 @@ components:
         is_by_default:
           description: they are one-off jobs that are required only by default.
           type: boolean
+        since:
+          description: when the oldest outstanding work of its schedule or task was due; null from a voter before
+            0.12.0.
+          type:
+          - string
+          - 'null'
     OwnerView:
       description: One voter's view of who owns the checkpoint.
       type: object

@@ -46,10 +46,6 @@ def key_of(namespace: str, name: str) -> ConditionKey:
     is_failed_work=True,
 )
 def _outstanding(status: StatusForm) -> Iterator[Finding]:
-    oldest = {
-        (each.namespace, each.schedule or each.task): each.shifted_to or each.at
-        for each in reversed(status.outstanding)
-    }
     for group in status.outstanding_groups:
         unit = "job" if group.schedule_id is None else "occurrence"
         is_running = group.stage == "rerunning" or group.upstream_problem == "running"
@@ -66,7 +62,7 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
             schedule_id=group.schedule_id,
             upstream=group.upstream,
             at=None if group.latest.run_id else group.latest.until or group.latest.at,  # a run's failure has its own
-            since=oldest.get((group.namespace, group.name)),
+            since=group.since,
             awaits_decision=not is_running,
             # One stage's cause must not silence the work at another.
             part=group.stage,

@@ -8,11 +8,12 @@ from urllib.parse import urlencode
 from msgspec.structs import replace
 
 from fencepost.client.formatting import plural
-from fencepost.conditions import summarize, voters, workers
+from fencepost.conditions import outstanding, summarize, voters, workers
 from fencepost.conditions.definition import Condition, Link, join, parts_of
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.titles import title_of
 from fencepost.console.times import parse_time
+from fencepost.models.conditions import ConditionKey
 
 MAX_ROWS_PER_TYPE: Final = 10
 """Further causes share a row, so that they cannot push another type off the screen."""
@@ -110,12 +111,22 @@ class Problem(Incident):
         if self.name == "unresolved" and first.run_id and is_single:  # each host has its own row
             return Button(f"unknown?run={first.run_id}", "What to do")
         if self.name in _BUTTONS and not self._is_about_one_run:
-            # Whether interrupted work was done comes before running or resolving it.
-            is_interrupted = any(each.name == "jobs_interrupted" for each in self.symptoms)
-            return _BUTTONS["jobs_interrupted" if self.name == "outstanding" and is_interrupted else self.name]
+            return self._outstanding_button if self.name == "outstanding" else _BUTTONS[self.name]
         if first.run_id and is_single:
             return Button(f"runs/{first.run_id}", "Show the run")
         return Button(links[0].path, "Details") if links else Button("cluster", "Cluster")
+
+    @property
+    def _outstanding_button(self) -> Button:
+        if any(each.name == "jobs_interrupted" for each in self.symptoms):
+            return _BUTTONS["jobs_interrupted"]  # whether the work was done comes before running or resolving it
+        first, button = self.causes[0].finding, _BUTTONS["outstanding"]
+        # A filter by a schedule's name would miss the work of a deleted one that had the same name.
+        is_of_jobs = first.namespace and not any(each.finding.schedule_id for each in self.causes)
+        if is_of_jobs and len({each.key for each in self.causes}) == 1:
+            task = urlencode({"namespace": first.namespace, "task": first.subject})
+            return Button(f"{button.path}&{task}", button.label)
+        return button
 
     @property
     def _is_about_one_run(self) -> bool:
@@ -129,4 +140,15 @@ def _is_one_event(condition: Condition) -> bool:
 
 def fold_conditions(conditions: Sequence[Condition]) -> list[Problem]:
     """Put each condition in exactly one row."""
-    return [Problem(each.causes, each.symptoms) for each in group_incidents(conditions, MAX_ROWS_PER_TYPE)]
+    counts = {each.key: each.finding.count for each in conditions if each.name == outstanding.NAME}
+    incidents = group_incidents([_with_outstanding_cause(each, counts) for each in conditions], MAX_ROWS_PER_TYPE)
+    return [Problem(each.causes, each.symptoms) for each in incidents]
+
+
+def _with_outstanding_cause(condition: Condition, counts: Mapping[ConditionKey, int]) -> Condition:
+    """A failing task pages apart from its jobs that are required by default, but a person sees one problem."""
+    if condition.name != "task_failing" or condition.is_symptom:
+        return condition
+    key = outstanding.key_of(condition.finding.namespace, condition.finding.subject)
+    # A row of a few required jobs must not hide many more failures.
+    return replace(condition, caused_by=key) if counts.get(key, 0) >= condition.finding.count else condition

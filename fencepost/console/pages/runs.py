@@ -28,6 +28,8 @@ from fencepost.models.queries import RunOrRange
 from fencepost.runner.checkpoint.records import RunState
 
 ROWS: Final = 100
+OUTSTANDING_ROWS: Final = 25
+"""Each shows its error, which costs a request."""
 FRESH_S: Final = 2.0
 MAX_NEWER: Final = 50
 MAX_JOBS: Final = 10
@@ -44,7 +46,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     opened_at = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
     is_newest = not params.get("before") and not query.keys() & {"until", "outstanding"}
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
-    call = api.runs(limit=ROWS).with_query(**query)
+    call = api.runs(limit=OUTSTANDING_ROWS if "outstanding" in query else ROWS).with_query(**query)
     unfinished = await ctx.count_unfinished(call) if "outstanding" in query else ""
     since = max(query.get("since", ""), _second_after(opened_at))
     later_call = call.with_query(since=since, limit=MAX_NEWER) if is_newest else None
@@ -68,7 +70,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
         "lines": run_rows(fetched.rows, status),
         "outstanding": [row.outstanding for row in fetched.rows if row.outstanding] if "outstanding" in query else [],
         "unfinished": unfinished,
-        "last_lines": await fetch_failure_lines(ctx, fetched.rows),
+        "last_lines": await fetch_failure_lines(ctx, fetched.rows, OUTSTANDING_ROWS),
         "newer": newer,
         "has_more_newer": len(later.rows) == MAX_NEWER,
         "top": opened_at,

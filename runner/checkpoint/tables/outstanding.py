@@ -147,6 +147,12 @@ def since_ms(db: sqlite3.Connection, group: Group) -> int:
     return 0 if row is None else int(row[0])
 
 
+def first_of_work(db: sqlite3.Connection, group: Group) -> Run | SkipRange:
+    """Return the oldest record of a group's schedule or task. The group must not be empty."""
+    query = f"SELECT {_KEY} FROM outstanding INDEXED BY outstanding_of_work WHERE {_OF_WORK} ORDER BY {_KEY} LIMIT 1"
+    return record_at(db, RunCursor(*db.execute(query, (group.namespace, group.work)).fetchone()))
+
+
 def namespaces_with_work(db: sqlite3.Connection, namespaces: Collection[str] | None) -> list[str]:
     """Return those of these namespaces, or of all, that have outstanding work, ordered by name."""
     query = "SELECT MIN(namespace) FROM outstanding_totals WHERE namespace > ?"

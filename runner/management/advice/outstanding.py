@@ -497,7 +497,9 @@ def group_forms(
             continue
         revision, record = newest
         form = group_without_advice(db, group, revision, record, now_ms)
-        yield replace(form, latest=describe(db, record, is_running, version))
+        first = outstanding.first_of_work(db, group)
+        since = _shifted_time(db, _schedule_of(db, first), first) or format_timestamp(outstanding.key_of(first).at_ms)
+        yield replace(form, latest=describe(db, record, is_running, version), since=since)
 
 
 def group_without_advice(

@@ -7,10 +7,12 @@ from urllib.parse import urlencode
 import pytest
 
 from fencepost.console import bulk_choices
+from fencepost.worker.protocol import Accept
 from tests.fencepost.console.test_bulk_actions import hidden_fields, ticked
 from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.fencepost.console.test_rerun_preview import DIALOG, REFUSED, Mail, confirm, renew, serve, words
 from tests.support.browser import accessibility_violations, browser, page
+from tests.support.console import console
 from tests.support.required import site_with
 
 URL = "https://mailer.example.org/v3/" + "transactional/" * 14
@@ -111,6 +113,27 @@ async def test_the_overview_shows_the_whole_error_of_required_jobs():
         for part in ("needs", "outstanding"):
             assert error in words(overview.partition(f'id="{part}"')[2].partition("</section>")[0])
         assert error in words(await site.get("runs?outstanding=true"))
+
+
+async def test_a_failing_task_has_one_row_which_tells_when_it_began_and_leads_to_its_own_errors():
+    work = await site_with()
+    for task, count in (("mail", 21), ("refund", 12)):  # a status lists only the oldest 20
+        for n in range(count):
+            job = {"namespace": "demo", "id": f"{task}-{n}", "call": {"task": task}}
+            run_id = (await work.post("/v1/jobs", job))["run_id"]
+            work.report(work.launch(run_id), Accept, execution_id="x", started_ms=work.clock.now_ms)
+            work.report(run_id, succeeded=False, reason="raised", tail=f"no {task} {n}.", ended_ms=work.clock.now_ms)
+            work.clock.now_ms += 60_000
+    async with console((work.voter, work.follower), now_ms=lambda: work.clock.now_ms) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await site.sign_in()
+        needs = (await site.get()).partition('id="needs"')[2].partition("</section>")[0]
+        cells = [each.partition("</details>")[2] for each in needs.split('<li class="problem">')[1:]]
+        refunds, mails = (each for each in cells if "Cluster" not in each)
+        assert words(mails) == "21 runs began 33 min ago Run or resolve"
+        assert words(refunds) == "12 runs began 12 min ago Run or resolve"
+        listed = await site.get(html.unescape(re.search(r'href="[./]*([^"]+)"', refunds)[1]))
+    assert re.findall(r"<q>no (\w+ \d+)", listed) == [f"refund {n}" for n in range(12)]
 
 
 @pytest.mark.host

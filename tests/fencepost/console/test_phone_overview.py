@@ -69,7 +69,7 @@ async def test_the_advice_of_a_problem_stays_open_through_a_live_update():
         run_id = submit(driver, "order-14", call=TaskTarget("shop.send-receipt")).detail["run_id"]
         driver.finish(run_id, driver.launch(run_id), succeeded=False, reason="raised", exit_code=None)
         await window.wait_for_selector(".figures:has-text('13 jobs')")
-        assert await window.locator("text=rerun these jobs").is_visible()
+        assert await window.locator("text=preview their rerun").is_visible()
 
 
 @pytest.mark.host
