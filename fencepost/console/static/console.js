@@ -113,16 +113,23 @@
   document.addEventListener("htmx:sse:error", (event) => {
     if (event.detail.status === 401) location.reload(); // the session expired
   });
+  let isPageTurned = false; // in a bulk dialog, whose pager is below its list
   document.addEventListener("htmx:before:swap", (event) => {
     // A late response must not reopen a closed dialog, continue a stopped bulk action or replace an outcome.
     const source = event.detail.ctx?.sourceElement;
     if (source?.matches("[data-step], #choices, #choices *") && !source.isConnected) event.preventDefault();
+    else isPageTurned ||= source?.matches("[data-turns-page]");
   });
   document.addEventListener("htmx:after:swap", () => {
     const question = find("#question");
     if (question?.childElementCount && !question.open) {
       question.showModal();
       question.scrollTop = 0; // the browser has scrolled to the first field, past the title and the cautions
+    }
+    if (isPageTurned) {
+      find("#choices h3")?.focus();
+      find("#choices")?.scrollIntoView();
+      isPageTurned = false;
     }
     restoreInputs();
   });

@@ -53,6 +53,7 @@ async def test_with_an_owner_that_lacks_the_route_only_its_parts_say_so():
         for text in (section(overview, "undecided"), await site.get("decisions"), await site.get("review")):
             assert "upgrade all voters first" in text
             assert not re.search("Nothing (awaits|is left)", text)
+        assert "runs?state=Quiesced" in await site.get("review")
 
 
 async def test_the_questions_are_grouped_by_how_their_runs_stopped():

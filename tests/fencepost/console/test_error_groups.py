@@ -11,7 +11,7 @@ from fencepost.worker.protocol import Accept
 from tests.fencepost.console.test_bulk_actions import hidden_fields, ticked
 from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.fencepost.console.test_rerun_preview import DIALOG, REFUSED, Mail, confirm, renew, serve, words
-from tests.support.browser import accessibility_violations, browser, page
+from tests.support.browser import SIZES, accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.required import site_with
 
@@ -145,7 +145,7 @@ async def test_some_runs_of_a_group_are_rerun_from_a_phone():
         await window.goto(f"{site.url}jobs?state=Failed")
         await window.click("text=Rerun all")
         await window.click("text=List these 12 one by one")
-        await window.wait_for_selector("text=Group them again")
+        await window.wait_for_selector("text=and group again")
         await window.screenshot()  # which leaves a `style` on each input, as some browser extensions do
         for count, name in enumerate(("mail-1002", "mail-1005"), 1):
             await window.locator("#choices li", has_text=name).locator("input").click()
@@ -158,3 +158,20 @@ async def test_some_runs_of_a_group_are_rerun_from_a_phone():
         await window.wait_for_selector("text=Queued 2 of 2 for rerun.")
     already_sent = +mail.sent
     assert mail.deliver() - already_sent == {"mail-1002": 1, "mail-1005": 1}
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_the_next_page_of_groups_opens_at_its_first_error(monkeypatch):
+    monkeypatch.setattr(bulk_choices, "GROUPS_PER_PAGE", 8)
+    mail = Mail(await site_with())
+    for n in range(16):
+        await mail.add_failure(f"mail-{n}", f"HTTPError: status {400 + n}")
+    async with serve(mail.work) as site, browser() as chromium, page(chromium, site.url, width=390) as window:
+        await browser_sign_in(window, site.url)
+        await window.goto(f"{site.url}jobs?state=Failed")
+        await window.click("text=Rerun all")
+        await window.click("#choices button:text-is('Next')")
+        await window.wait_for_selector("#choices:has-text('Page 2 of 2') h3:focus")
+        first = await window.locator("#choices li").first.bounding_box()
+        assert 0 < first["y"] < SIZES[390] / 2
