@@ -250,7 +250,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     log_output: bool = False  # Also write job output to the worker's log.
     max_output_mib: int = OutputLimits().max_bytes >> 20  # Space for the output of finished jobs, per instance.
     max_output_files: int = OutputLimits().max_files  # Files and directories for that output, per instance.
-    exit_when_stuck: bool = False  # Exit for a restart when stuck tasks hold every slot.
+    exit_when_stuck: bool = False  # Exit for a restart when stuck tasks occupy every slot.
     max_memory_mib: Annotated[int, Meta(ge=1)] | None = None  # Exit for a restart above this resident memory.
     secrets: str = "secrets"  # path: Secrets directory.
     networks: list[str] = []  # networks: Private networks allowed for webhooks and remote jobs.

@@ -221,7 +221,7 @@ def test_a_run_that_a_test_builds_is_in_utc_unless_it_has_an_offset():
 
 
 def test_the_documented_switch_from_the_utc_date_bills_each_day_once():
-    page = (ROOT / "docs/reference/cron-and-time-zones.md").read_text()
+    page = (ROOT / "CHANGELOG.md").read_text()
     recipe = {}
     exec(re.search(r"### Switch an application.*?```python\n(.*?)```", page, re.DOTALL)[1], recipe)
     days = []
