@@ -60,7 +60,7 @@ def day_of(timing: Timing, at_ms: int) -> date:
     return local_date(at_ms, offset_s(timing.zone, at_ms // 1000))
 
 
-def find_due_twice(timing: Timing, per: Per, after_ms: int) -> Generator[None, None, DueTwice | None]:
+def find_due_twice(timing: Timing, per: Per, after_ms: int) -> Generator[None, object, DueTwice | None]:
     """Return the first period with two runs, within `HORIZON_DAYS` of the first run after a time.
 
     Raises:

@@ -96,9 +96,20 @@ def metering_tables(db):
 
 
 @contextmanager
+def yielding_after_each_read(management):
+    """Let every read use up its credential's time, which a clock that stands still never does."""
+    budget = management.read_budget
+    with patch.object(budget, "has_time_left", lambda name: name not in budget._used_s):
+        try:
+            yield
+        finally:
+            budget._reset_budgets()  # the next test has another loop
+
+
+@contextmanager
 def metering(site):
     """Measure what happens on a `Site`. Work yields where it would on a voter whose every read used up its time."""
-    budget, submit = site.voter.management.read_budget, site.live.submit
+    submit = site.live.submit
 
     async def submit_in_own_step(op):
         await asyncio.sleep(0)
@@ -108,6 +119,5 @@ def metering(site):
 
     with ExitStack() as stack:
         stack.enter_context(patch.object(site.live, "submit", submit_in_own_step))
-        stack.enter_context(patch.object(budget, "has_time_left", lambda name: name not in budget._used_s))
-        stack.callback(budget._reset_budgets)  # the next test has another loop
+        stack.enter_context(yielding_after_each_read(site.voter.management))
         yield stack.enter_context(metering_tables(site.db))

@@ -11,11 +11,11 @@ Runs that belong at another time are counted first, and the scans by ID then pas
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
@@ -37,13 +37,10 @@ from fencepost.runner.checkpoint.tables.schema import (
     RESOLVED,
     RUN_TASK,
 )
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
-T = TypeVar("T")
 Rows: TypeAlias = Sequence[Any]
-Statement: TypeAlias = tuple[str, Mapping[str, object]]
-Queries: TypeAlias = Generator[Statement, Rows, T]
-"""Yields each statement with its values and receives its rows, so that the caller can do other work in between."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +113,12 @@ class _Scan:
     affects: Collection[str]
 
 
+def _fetch(statement: str, values: Mapping[str, object]) -> Sliced[Rows]:
+    """Run a statement in a slice of its own."""
+    db = yield
+    return db.execute(statement, values).fetchall()
+
+
 class HistoryCount:
     """One count of `spans` buckets from `since_ms`. With a `task`, it covers only that task's one-off jobs."""
 
@@ -135,12 +138,12 @@ class HistoryCount:
         self._moved: set[str] = set()  # the runs that do not count at the time in their ID
         self._rows_read = Counter[tuple[str, ...]]()
 
-    def by_due_time(self) -> Queries[list[Bucket]]:
+    def by_due_time(self) -> Sliced[list[Bucket]]:
         """Count every run at its due time, and return the buckets, oldest first."""
         yield from self._count_due([state.value for state in RunState])
         return self._buckets
 
-    def by_failure(self, now_ms: int) -> Queries[list[Bucket]]:
+    def by_failure(self, now_ms: int) -> Sliced[list[Bucket]]:
         """Count as `failure_times` dates the runs, and return the buckets, oldest first."""
         namespaces = yield from self._list_namespaces()
         for namespace in namespaces:
@@ -154,16 +157,16 @@ class HistoryCount:
         yield from self._mark_pruned_jobs(namespaces, now_ms)
         return self._buckets
 
-    def _list_namespaces(self) -> Queries[list[str]]:
+    def _list_namespaces(self) -> Sliced[list[str]]:
         if self._namespaces is not None:
             return sorted(self._namespaces)
-        rows = yield "SELECT namespace FROM stored", {}
+        rows = yield from _fetch("SELECT namespace FROM stored", {})
         return [name for (name,) in rows]
 
     def _includes(self, namespace: str, task: str | None) -> bool:
         return (self._namespaces is None or namespace in self._namespaces) and self._task in {None, task}
 
-    def _count_due(self, states: Sequence[str]) -> Queries[None]:
+    def _count_due(self, states: Sequence[str]) -> Sliced[None]:
         yield from self._count_rescheduled(states)
         scopes: Sequence[str | None] = [None]
         if self._namespaces is not None or self._task is not None:
@@ -176,7 +179,7 @@ class HistoryCount:
             if self._task is None:
                 yield from self._count_skips(namespace)
 
-    def _count_unsuccessful(self, namespace: str, state: str) -> Queries[None]:
+    def _count_unsuccessful(self, namespace: str, state: str) -> Sliced[None]:
         def add(rows: Rows) -> None:
             for ended_ms, run_id, is_resolved in rows:
                 bucket = self._move(run_id, state, ended_ms)
@@ -194,7 +197,7 @@ class HistoryCount:
         )
         yield from self._read(scan, add)
 
-    def _count_uncertain(self, namespace: str, state: str) -> Queries[None]:
+    def _count_uncertain(self, namespace: str, state: str) -> Sliced[None]:
         def add(rows: Rows) -> None:
             for run_id, at_ms, task in rows:
                 if self._includes(namespace, task):
@@ -211,7 +214,7 @@ class HistoryCount:
         )
         yield from self._read(scan, add)
 
-    def _count_retried(self) -> Queries[None]:
+    def _count_retried(self) -> Sliced[None]:
         """Count the runs that went on after a failed or lost attempt."""
 
         def add(rows: Rows) -> None:
@@ -235,21 +238,23 @@ class HistoryCount:
             )
             yield from self._read(scan, add)
 
-    def _mark_pruned_schedules(self, namespaces: Sequence[str]) -> Queries[None]:
+    def _mark_pruned_schedules(self, namespaces: Sequence[str]) -> Sliced[None]:
         if self._task is not None:
             return
         for namespace in namespaces:
-            rows = yield _PRUNED_UNTIL, {"namespace": namespace, "since_ms": self._since_ms}
+            rows = yield from _fetch(_PRUNED_UNTIL, {"namespace": namespace, "since_ms": self._since_ms})
             for (until_ms,) in rows:
                 self._mark_pruned(until_ms)
 
-    def _mark_pruned_jobs(self, namespaces: Sequence[str], now_ms: int) -> Queries[None]:
+    def _mark_pruned_jobs(self, namespaces: Sequence[str], now_ms: int) -> Sliced[None]:
         """A deleted job leaves no trace, so take the retention of one recent job for that of its task."""
         tasks = 0
         for namespace in namespaces:
             first = f"{namespace}/{self._task or ''}"
             end = first + (" " if self._task else "\x7f")  # names are printable ASCII without spaces
-            while tasks < MAX_TASKS and (rows := (yield _RETENTION_OF_PREVIOUS_TASK, {"first": first, "end": end})):
+            while tasks < MAX_TASKS and (
+                rows := (yield from _fetch(_RETENTION_OF_PREVIOUS_TASK, {"first": first, "end": end}))
+            ):
                 tasks += 1
                 end, retention_s = rows[0]
                 self._mark_pruned(now_ms - retention_s * 1_000)
@@ -258,7 +263,7 @@ class HistoryCount:
         for bucket in self._buckets[: max(self._bucket_number(until_ms) + 1, 0)]:
             bucket.may_be_pruned = True
 
-    def _count_rescheduled(self, states: Sequence[str]) -> Queries[None]:
+    def _count_rescheduled(self, states: Sequence[str]) -> Sliced[None]:
         """Count the jobs that were postponed past the time in their ID."""
 
         def add(rows: Rows) -> None:
@@ -267,7 +272,7 @@ class HistoryCount:
                     self._move(run_id, state, due_ms)
 
         namespace = ""
-        while found := (yield _NEXT_RESCHEDULED, {"after": namespace}):
+        while found := (yield from _fetch(_NEXT_RESCHEDULED, {"after": namespace})):
             namespace = found[0][0]
             if self._namespaces is not None and namespace not in self._namespaces:
                 continue
@@ -282,7 +287,7 @@ class HistoryCount:
             )
             yield from self._read(scan, add)
 
-    def _count_runs(self, namespace: str | None, state: str, limits: Limits) -> Queries[None]:
+    def _count_runs(self, namespace: str | None, state: str, limits: Limits) -> Sliced[None]:
         index = "runs_by_state WHERE TRUE" if namespace is None else "runs_of_namespace WHERE namespace = :namespace"
         scan = _Scan(
             # Without the plus sign, SQLite compiles the statement again for each state.
@@ -295,7 +300,7 @@ class HistoryCount:
         )
         yield from self._read(scan, partial(self._add_runs, state))
 
-    def _count_jobs(self, namespace: str | None, state: str, limits: Limits) -> Queries[None]:
+    def _count_jobs(self, namespace: str | None, state: str, limits: Limits) -> Sliced[None]:
         """Count the task's jobs in a state. Their index is ordered by finish time, which unfinished jobs lack."""
         scan = _Scan(
             source=_JOBS_IN_STATE,
@@ -309,14 +314,14 @@ class HistoryCount:
         yield from self._read(scan, partial(self._add_runs, state))
         unfinished = f"SELECT run_id FROM {scan.source} AND ended_ms IS NULL LIMIT :limit OFFSET :offset"
         for offset in range(0, limits.total, limits.per_query):
-            rows = yield unfinished, {**scan.values, "limit": limits.per_query, "offset": offset}
+            rows = yield from _fetch(unfinished, {**scan.values, "limit": limits.per_query, "offset": offset})
             self._add_runs(state, rows)
             if len(rows) < limits.per_query:
                 return
         for bucket in self._buckets:
             bucket.capped.add(state)
 
-    def _count_skips(self, namespace: str | None) -> Queries[None]:
+    def _count_skips(self, namespace: str | None) -> Sliced[None]:
         def add(rows: Rows) -> None:
             for last_ms, first_ms, count, reason, is_resolved in rows:
                 if reason not in DELIBERATE_SKIPS:
@@ -334,7 +339,7 @@ class HistoryCount:
         )
         yield from self._read(scan, add)
 
-    def _read(self, scan: _Scan, add: Callable[[Rows], None]) -> Queries[None]:
+    def _read(self, scan: _Scan, add: Callable[[Rows], None]) -> Sliced[None]:
         """Pass a scan's rows to `add`, and mark the buckets to which its unread rows may belong."""
         key, limits = scan.key, scan.limits
         select = f"SELECT {', '.join([key, *scan.columns])} FROM {scan.source} AND {key} >= :low"
@@ -343,7 +348,7 @@ class HistoryCount:
         ties = 0  # rows with the key `reached` that have been read
         kind = (scan.source, *scan.affects)
         for _ in range(0, max(limits.total - self._rows_read[kind], 1), limits.per_query):
-            rows = yield page, {**scan.values, "low": scan.edges[0], "high": reached, "ties": ties}
+            rows = yield from _fetch(page, {**scan.values, "low": scan.edges[0], "high": reached, "ties": ties})
             self._rows_read[kind] += len(rows)
             add(rows)
             if len(rows) < limits.per_query:
@@ -356,7 +361,7 @@ class HistoryCount:
         for bucket, (low, high) in zip(self._buckets, pairwise(scan.edges), strict=True):
             if low <= reached:
                 bucket.capped.update(scan.affects)
-                rows = yield sample, {**scan.values, "low": low, "high": min(high, reached)}
+                rows = yield from _fetch(sample, {**scan.values, "low": low, "high": min(high, reached)})
                 add(rows)
 
     def _add_runs(self, state: str, rows: Rows) -> None:

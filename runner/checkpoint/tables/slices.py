@@ -1,4 +1,4 @@
-"""Searches that read a bounded slice of rows at a time, so that their caller can let the event loop run in between.
+"""Long work that proceeds a bounded slice at a time, so that its caller can let the event loop run in between.
 
 Commands are applied between slices. A search therefore finds every row that matched throughout, and may or may not
 find a row that changed meanwhile. Use it to choose rows, and then describe each of them in a single read.
@@ -8,14 +8,17 @@ import heapq
 import sqlite3
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from fencepost.runner.schedule_spec import FullName
 
 T = TypeVar("T")
 
-Sliced: TypeAlias = Generator[None, sqlite3.Connection, T]
-"""A search that begins each slice with `db = yield`. It must hold no open cursor there."""
+Pause: TypeAlias = Literal["long"] | None
+LONG: Final = "long"
+"""Yielded before a slice that can stall the event loop, so that an owner announces it to the other voters."""
+Sliced: TypeAlias = Generator[Any, sqlite3.Connection, T]  # a type of `Pause` would make mypy reject a bare `yield`
+"""Work that yields a `Pause` between slices, with no cursor open. A slice that reads begins with `db = yield`."""
 
 SLICE_ROWS: Final = 250
 """For queries that take a few seeks for each row."""
@@ -25,22 +28,19 @@ AFTER_ALL: Final = "\U0010ffff"
 """Sorts after every name and ID."""
 
 
-def advance(search: Sliced[T], db: sqlite3.Connection | None) -> tuple[T] | None:
-    """Start a search if `db` is None, or else read its next slice. Return `(result,)` once it has finished."""
+def advance(search: Sliced[T], db: sqlite3.Connection | None) -> tuple[T] | Pause:
+    """Start a search if `db` is None, or else run its next slice. Return what it yields, or `(result,)` at its end."""
     try:
-        if db is None:
-            next(search)
-        else:
-            search.send(db)
+        pause: Pause = next(search) if db is None else search.send(db)
     except StopIteration as end:
         return (end.value,)
-    return None
+    return pause
 
 
 def complete(db: sqlite3.Connection, search: Sliced[T]) -> T:
     """Read all slices at once. A running voter must use `Reader.scan` instead."""
     result = advance(search, None)
-    while result is None:
+    while not isinstance(result, tuple):
         result = advance(search, db)
     return result[0]
 
@@ -48,7 +48,7 @@ def complete(db: sqlite3.Connection, search: Sliced[T]) -> T:
 def fastest(first: Sliced[T], second: Sliced[T]) -> Sliced[T]:
     """Alternate between two searches for the same result, until one finishes. Which has fewer rows need not be known."""
     result = advance(first, None) or advance(second, None)
-    while result is None:
+    while not isinstance(result, tuple):
         db = yield
         result = advance(first, db)
         first, second = second, first

@@ -22,26 +22,26 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once_evidence import once_decides
-from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget
+from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_occurrences
 from fencepost.runner.management.advice.stopped_work import notes_on_removal
 from fencepost.runner.management.api.apply_request import with_source
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, NewId, Read, Steps
+from fencepost.runner.management.api.request_kinds import Change, NewId, ReadContext
 from fencepost.runner.management.api.zone_pins import with_zone_offsets
 from fencepost.runner.management.definitions.base64_arguments import find_base64_problem
 from fencepost.runner.management.deployment.context import ApplyRequest, State
 from fencepost.runner.management.deployment.preview import build_preview, check_listing_names
 from fencepost.runner.management.deployment.report import Refusal, Report
-from fencepost.runner.management.deployment.review import Query, ReviewSteps, review_apply
+from fencepost.runner.management.deployment.review import pause_before_check, review_apply
 from fencepost.runner.management.deployment.validation import build_operation
 from fencepost.runner.management.deployment.wording import describe_cautions
-from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
 
@@ -60,19 +60,34 @@ def check_base64(fleet: Fleet, call: TaskTarget, pool: str, namespace: str, base
     return None if problem is None else problem.text
 
 
-def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, options: ApplyQuery) -> Steps[Change | Read]:
-    """Validate the definitions, yielding between them; return the read that leads to the `Change` or its preview.
+def prepare(context: ReadContext, body: ApplyBody, principal: Principal, options: ApplyQuery) -> Sliced[Change]:
+    """Return the change of an apply.
 
     Raises:
-        Problem: 422 for the first definition that is invalid or has no future run. A dry run also raises the refusal that
-            the change would get now.
+        Problem: 422 for the first definition that is invalid or has no future run, or another refusal of the review.
     """
     op = yield from build_operation(body)
-    return (yield from _review(ApplyRequest(body, options, principal), op))
+    report = yield from _review(context, ApplyRequest(body, options, principal), op)
+    op = yield from with_zone_offsets(report.operation(), report.context.commit.now_ms)
+    return Change(partial(_with_ids, op), advise=partial(_advise, report))
 
 
-def prepare_retry(body: ApplyBody, principal: Principal, options: ApplyQuery, stored: OpResult) -> Steps[Change | Read]:
-    """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
+def preview(context: ReadContext, body: ApplyBody, principal: Principal, options: ApplyQuery) -> Sliced[PreviewForm]:
+    """Return the result of a dry run, or raise the refusal that the change would get now."""
+    request = ApplyRequest(body, options, principal)
+    op = yield from build_operation(body)
+    report = yield from _review(context, request, op)
+    db = yield pause_before_check(request, report.context.op)
+    commit = context.commit(db)
+    if lost_result_reason(commit.head, context.now_ms()) is not None:
+        raise Problem(409, "Conflict", _KEYS_LOOK_OLD, "not_done")
+    return build_preview(commit, _check_state(commit, report.operation(), principal), report)
+
+
+def prepare_retry(
+    context: ReadContext, body: ApplyBody, principal: Principal, options: ApplyQuery, stored: OpResult
+) -> Sliced[Change]:
+    """Return an empty operation, which gets the key's stored result, with the warnings, which are not stored."""
     unreviewed = Change(partial(_with_ids, _EMPTY), advise=partial(_advise, None))
     if stored.kind != "done":
         return unreviewed
@@ -81,73 +96,31 @@ def prepare_retry(body: ApplyBody, principal: Principal, options: ApplyQuery, st
     except Problem:  # another request under this key, or one that only an earlier release accepted
         return unreviewed
     outcomes = {(each["namespace"], each["name"]): each["outcome"] for each in stored.detail.get("schedules", ())}
-    return (yield from _review(ApplyRequest(body, options, principal, outcomes), op))
+    report = yield from _review(context, ApplyRequest(body, options, principal, outcomes), op)
+    return Change(partial(_with_ids, _EMPTY), advise=partial(_advise, report))
 
 
-def _review(request: ApplyRequest, op: Apply) -> Steps[Change | Read]:
+def _review(context: ReadContext, request: ApplyRequest, op: Apply) -> Sliced[Report]:
+    """Return the report on an apply, or raise its refusal."""
+
+    def read_state(db: sqlite3.Connection) -> State:
+        return State(context.commit(db), queries.head(db), context.fleet(), context.diagnoser(db))
+
     op = replace(op, bounded=request.principal.namespaces is not None, force=request.options.force or UNSET)
     op = with_source(op, request.options, request.body, request.principal)
-    return _resume(review_apply(request, op))
-
-
-def _resume(review: ReviewSteps[Report | OpResult], answer: object = None) -> Steps[Change | Read]:
-    """Send the answer to a review's last query, and lead to its next one, or to its conclusion."""
-    try:
-        query = review.send(answer)
-        while query is None:
-            yield
-            query = next(review)
-    except StopIteration as end:
-        return (yield from _conclude(end.value))
-    run = partial(_run_query, review, query)
-    return Read(run, needs_commit=True, needs_fleet=True, needs_diagnosis=True, is_long=query.is_long)
-
-
-def _run_query(
-    review: ReviewSteps[Report | OpResult],
-    query: Query,
-    db: sqlite3.Connection,
-    *,
-    commit: Commit,
-    fleet: Fleet,
-    diagnose: DiagnoseTarget,
-) -> Steps[Change | Read]:
-    return _resume(review, query.run(State(commit, queries.head(db), fleet, diagnose)))
-
-
-def _conclude(report: Report | OpResult) -> Steps[Change | Read]:
-    """Return the change or preview of a reviewed apply, or lead to its refusal."""
+    report = yield from review_apply(request, op, read_state)
     if isinstance(report, OpResult):
         _refuse(Refusal(report))
-    request = report.context.request
-    is_long = is_long_check(report.context.op, request.principal.targets)
-    if (refusal := report.find_refusal()) is not None:
-        if not refusal.is_forcible:
-            _refuse(refusal)
-        return Read(partial(_refuse_last, report, refusal), needs_commit=True, is_long=is_long)
-    if request.options.dry_run:
-        return Read(partial(_preview, report), needs_commit=True, needs_clock=True, is_long=is_long)
-    op = (
-        _EMPTY if request.is_retry else (yield from with_zone_offsets(report.operation(), report.context.commit.now_ms))
-    )
-    return Change(partial(_with_ids, op), advise=partial(_advise, report))
+    if (refusal := report.find_refusal()) is None:
+        return report
+    if refusal.is_forcible:  # a refusal of the state machine comes first, because `force` would not lift it
+        db = yield pause_before_check(request, report.context.op)
+        _check_state(context.commit(db), report.context.op, request.principal)
+    _refuse(refusal)
 
 
 def _refuse(refusal: Refusal) -> NoReturn:
     raise refusal_problem(refusal.result.reason or refusal.result.kind, refusal.result.detail, refusal.advice)
-
-
-def _refuse_last(report: Report, refusal: Refusal, _: sqlite3.Connection, commit: Commit) -> NoReturn:
-    """Raise a refusal, unless the state machine would refuse the apply for another reason."""
-    _check_state(commit, report.context.op, report.context.request.principal)
-    _refuse(refusal)
-
-
-def _preview(report: Report, _: sqlite3.Connection, commit: Commit, now_ms: int) -> PreviewForm:
-    if lost_result_reason(commit.head, now_ms) is not None:
-        raise Problem(409, "Conflict", _KEYS_LOOK_OLD, "not_done")
-    plan = _check_state(commit, report.operation(), report.context.request.principal)
-    return build_preview(commit, plan, report)
 
 
 def _check_state(commit: Commit, op: Apply, principal: Principal) -> ApplyPlan:

@@ -1,7 +1,7 @@
 """Turns a time range into a backfill operation or its dry-run result."""
 
 import sqlite3
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, RE
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, resolved
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import requested_mark
@@ -45,14 +46,7 @@ from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    DeferredChange,
-    ParsedRequest,
-    Read,
-    Steps,
-    after_yield,
-)
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
 from fencepost.runner.planning import moves
 from fencepost.runner.workers.fleet import Fleet
@@ -98,41 +92,33 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     """
     body = replace(body, force=body.force or body.succeeded)
     span = parse_range(body.namespace, body.name, body.first, body.last)
-    query = partial(_read_recorded_times, body=body, span=span, principal=principal)
     if body.dry_run:
-        return Read(query)
-    return DeferredChange(query, retry=partial(_prepare_retry, body, span))
+        return Read(partial(_rehearse, body=body, span=span, principal=principal))
+    return DeferredChange(partial(_prepare, body=body, span=span), retry=partial(_prepare_retry, body, span))
 
 
-def _prepare_retry(body: BackfillBody, span: ScheduleRange, stored: OpResult) -> Steps[Change | Read]:
-    """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
-
-    def finish(caution: str | None, held: list[str]) -> Change:
-        return Change(
-            lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
-            result_fields=partial(_warnings, held=held, caution=caution),
-        )
-
-    def query(db: sqlite3.Connection, commit: Commit) -> Change | Read:
-        # The key may have been used for another kind of change, which the operation then refuses.
-        is_backfill = stored.kind == "done" and {"schedule_id", "runs"} <= stored.detail.keys()
-        schedule = queries.schedule(db, stored.detail["schedule_id"]) if is_backfill else None
-        if schedule is None:
-            return finish(None, [])
+def _prepare_retry(
+    body: BackfillBody, span: ScheduleRange, db: sqlite3.Connection, context: ReadContext, stored: OpResult
+) -> Sliced[Change]:
+    """Return an empty operation, which gets the key's stored result, with the warnings, which are not stored."""
+    caution, held = None, list[str]()
+    # The key may have been used for another kind of change, which the operation then refuses.
+    is_backfill = stored.kind == "done" and {"schedule_id", "runs"} <= stored.detail.keys()
+    schedule = queries.schedule(db, stored.detail["schedule_id"]) if is_backfill else None
+    if schedule is not None:
         runs = filter(None, (queries.run(db, run_id) for run_id in stored.detail["runs"]))
         chosen_ms = [run.scheduled_for_ms for run in runs if run.scheduled_for_ms is not None]
-        cautioned = partial(finish, _caution_clause(db, body, schedule, chosen_ms))
-        if not held_back.may_concern_backfill(commit, schedule, span.first_ms):
-            return cautioned([])
-        return held_back.read_backfill_warnings(schedule, chosen_ms, _doubted_times(stored.detail), cautioned)
+        caution = _caution_clause(db, body, schedule, chosen_ms)
+        if held_back.may_concern_backfill(context.commit(db), schedule, span.first_ms):
+            held = yield from held_back.backfill_warnings(context, schedule, chosen_ms, _doubted_times(stored.detail))
+    return Change(
+        lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
+        result_fields=partial(_warnings, held=held, caution=caution),
+    )
 
-    return after_yield(Read(query, needs_commit=True))
 
-
-def _read_recorded_times(
-    db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange, principal: Principal
-) -> Steps[Read]:
-    """Read the schedule and the recorded occurrences that may run; return a generator to plan the backfill."""
+def _read_op(db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange) -> Sliced[tuple[Backfill, list[int]]]:
+    """Read the schedule and the recorded occurrences that may run, and continue with `_build_op`."""
     schedule = _backfillable_schedule(db, body)
     reached_ms = backfillable_until_ms(db, schedule, queries.head(db).now_ms)
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
@@ -150,30 +136,25 @@ def _read_recorded_times(
         recorded.update(resolved.done_run_times(db, upstream.schedule_id, *within))
         done_skips = [skip for skip in coverage.skips_within(db, upstream.schedule_id, *within) if is_done(skip)]
     root = coverage.root_of(db, schedule)
-
-    def build() -> Steps[Read]:
-        done_slices = yield from calendar_evidence.reproducible_slices(root, done_skips, span.first_ms, span.last_ms)
-        recorded.update(at_ms for skip in done_skips for at_ms in (skip.first_ms, skip.last_ms))
-        recorded.update(at_ms for each in done_slices for at_ms in each.instants)
-        # A dependant has the times of its chain's calendar. It needs them only inside a range of several.
-        divisible = skips if upstream is None else [skip for skip in skips if skip.count > 1]
-        slices = yield from calendar_evidence.reproducible_slices(root, divisible, span.first_ms, span.last_ms)
-        times_ms = {at_ms for at_ms in recorded if span.first_ms <= at_ms <= span.last_ms}
-        return (yield from _build_op(body, principal, span, schedule, reached_ms, slices, times_ms))
-
-    return build()
+    done_slices = yield from calendar_evidence.reproducible_slices(root, done_skips, span.first_ms, span.last_ms)
+    recorded.update(at_ms for skip in done_skips for at_ms in (skip.first_ms, skip.last_ms))
+    recorded.update(at_ms for each in done_slices for at_ms in each.instants)
+    # A dependant has the times of its chain's calendar. It needs them only inside a range of several.
+    divisible = skips if upstream is None else [skip for skip in skips if skip.count > 1]
+    slices = yield from calendar_evidence.reproducible_slices(root, divisible, span.first_ms, span.last_ms)
+    times_ms = {at_ms for at_ms in recorded if span.first_ms <= at_ms <= span.last_ms}
+    return (yield from _build_op(body, span, schedule, reached_ms, slices, times_ms))
 
 
 def _build_op(
     body: BackfillBody,
-    principal: Principal,
     span: ScheduleRange,
     schedule: Schedule,
     reached_ms: int,
     slices: tuple[SkipSlice, ...],
     recorded: set[int],
-) -> Steps[Read]:
-    """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large.
+) -> Sliced[tuple[Backfill, list[int]]]:
+    """Return the span's backfill op and the times that the calendar has in it; raise 422 if it is too large.
 
     The op covers the calendar's occurrences, the `recorded` times and the times in `slices`.
     """
@@ -199,25 +180,15 @@ def _build_op(
         span_ms=UNSET if body.mark is None else (span.first_ms, span.last_ms),
         is_single=True if overrides_holder else UNSET,
     )
-    query = partial(_change_or_preview, op=op, span=span, planned=planned, body=body, principal=principal)
-    return Read(query, needs_commit=True, needs_fleet=True)
+    return op, planned
 
 
-def _change_or_preview(
-    db: sqlite3.Connection,
-    op: Backfill,
-    span: ScheduleRange,
-    planned: Sequence[int],
-    body: BackfillBody,
-    principal: Principal,
-    commit: Commit,
-    fleet: Fleet,
-) -> BackfillForm | Change | Read:
-    """Lead to the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built.
+def _complete_op(commit: Commit, fleet: Fleet, op: Backfill, schedule: Schedule, planned: Sequence[int]) -> Backfill:
+    """Add what the present state says; raise `Problem` if the schedule changed since `op` was built.
 
-    Both take account of `planned` times that an earlier calendar recorded at a shifted time.
+    It takes account of `planned` times that an earlier calendar recorded at a shifted time.
     """
-    schedule = _backfillable_schedule(db, body)
+    db = commit.tables
     if schedule.definition_revision != op.schedule_revision:
         raise refusal_problem("stale_plan")
     op = _with_moved_times(db, _with_outstanding(db, op, schedule), schedule)
@@ -230,20 +201,48 @@ def _change_or_preview(
         op = _with_running(op, commit.head, schedule, fleet)
         if not fleet.has_listed_all() and _runs_restored(commit, op):
             raise refusal_problem("awaits_workers", {"retry_after_s": retry_after_s(fleet)})
-    finish: Callable[[list[str]], BackfillForm | Change]
-    if body.dry_run:
-        _, selection = dry_run(commit, op, principal, check_backfill)
-        mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))
-        caution = _caution_clause(db, body, schedule, selection.chosen)
-        finish = partial(_preview, selection, mark, caution, _advice_fields(db, schedule, selection.chosen))
-    elif isinstance(checked := check_backfill(commit, op), OpResult):
+    return op
+
+
+def _select(
+    db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange
+) -> Sliced[tuple[Commit, Schedule, Backfill]]:
+    """Return a backfill's op. It fits the commit, which is valid until the caller yields."""
+    op, planned = yield from _read_op(db, body, span)
+    db = yield
+    commit, schedule = context.commit(db), _backfillable_schedule(db, body)
+    return commit, schedule, _complete_op(commit, context.fleet(), op, schedule, planned)
+
+
+def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange) -> Sliced[Change]:
+    commit, schedule, op = yield from _select(db, context, body, span)
+    if isinstance(checked := check_backfill(commit, op), OpResult):
         return _change(op, None, [])
-    else:
-        _, selection = checked
-        finish = partial(_change, op, _caution_clause(db, body, schedule, selection.chosen))
+    _, selection = checked
+    caution = _caution_clause(commit.tables, body, schedule, selection.chosen)
+    held = yield from _held_back(context, commit, schedule, op, selection)
+    return _change(op, caution, held)
+
+
+def _rehearse(
+    db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange, principal: Principal
+) -> Sliced[BackfillForm]:
+    commit, schedule, op = yield from _select(db, context, body, span)
+    _, selection = dry_run(commit, op, principal, check_backfill)
+    mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))
+    caution = _caution_clause(commit.tables, body, schedule, selection.chosen)
+    advice = _advice_fields(commit.tables, schedule, selection.chosen)
+    held = yield from _held_back(context, commit, schedule, op, selection)
+    return _preview(selection, mark, caution, advice, held)
+
+
+def _held_back(
+    context: ReadContext, commit: Commit, schedule: Schedule, op: Backfill, selection: Selection
+) -> Sliced[list[str]]:
     if not op.instants or not held_back.may_concern_backfill(commit, schedule, op.instants[0]):
-        return finish([])
-    return held_back.read_backfill_warnings(schedule, list(selection.chosen), _doubted_times(selection.report), finish)
+        return []
+    doubted_ms = _doubted_times(selection.report)
+    return (yield from held_back.backfill_warnings(context, schedule, list(selection.chosen), doubted_ms))
 
 
 def _with_outstanding(db: sqlite3.Connection, op: Backfill, schedule: Schedule) -> Backfill:
@@ -361,7 +360,7 @@ def _warnings(report: Mapping[str, Any], held: Sequence[str], caution: str | Non
     return {"warnings": warnings} if warnings else {}
 
 
-def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, reached_ms: int) -> Steps[Occurrences]:
+def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, reached_ms: int) -> Sliced[Occurrences]:
     """Enumerate the stored definition's occurrences in a range, yielding regularly.
 
     Raises:

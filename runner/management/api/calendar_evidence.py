@@ -18,9 +18,9 @@ from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 from fencepost.runner.management.advice.surplus import dated_occurrence
-from fencepost.runner.management.api.request_kinds import Steps
 from fencepost.runner.schedule_spec import After
 
 STEP: Final = 20
@@ -29,7 +29,7 @@ STEP: Final = 20
 
 def reproducible_slices(
     schedule: Schedule, skips: Iterable[SkipRange], first_ms: int, last_ms: int
-) -> Steps[tuple[SkipSlice, ...]]:
+) -> Sliced[tuple[SkipSlice, ...]]:
     """List the times from `first_ms` to `last_ms` in each skip range that the current calendar reproduces.
 
     Stops beyond `MAX_WAITING` times, and yields to the event loop regularly.
@@ -50,7 +50,7 @@ def reproducible_slices(
     return tuple(found)
 
 
-def _locate_slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> Steps[SkipSlice | None]:
+def _locate_slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> Sliced[SkipSlice | None]:
     """Locate the times `inside` within a skip range; return None if the calendar does not reproduce the range."""
     offset, previous_ms = yield from _count_occurrences(timing, skip.first_ms - 1, inside[0] - 1)
     later, last_ms = yield from _count_occurrences(timing, inside[-1], skip.last_ms)
@@ -59,7 +59,7 @@ def _locate_slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> S
     return SkipSlice(skip.first_ms, offset, previous_ms, inside, _next_ms(timing, inside[-1]))
 
 
-def locate_cut(schedule: Schedule, skip: SkipRange, first_ms: int, last_ms: int) -> Steps[SkipCut | None]:
+def locate_cut(schedule: Schedule, skip: SkipRange, first_ms: int, last_ms: int) -> Sliced[SkipCut | None]:
     """Locate a span's occurrences within a skip range, however many they are.
 
     Returns None if there are none, or if the calendar does not reproduce the range.
@@ -166,7 +166,7 @@ def _next_ms(timing: Timing, after_ms: int) -> int | None:
     return None if found is None else found.at_ms
 
 
-def _count_occurrences(timing: Timing, after_ms: int, until_ms: int) -> Steps[tuple[int, int | None]]:
+def _count_occurrences(timing: Timing, after_ms: int, until_ms: int) -> Sliced[tuple[int, int | None]]:
     """Return the number of occurrences in `(after_ms, until_ms]`, and the last of them."""
     count, last_ms = 0, None
     for n, each in enumerate(unmerged_tallies(timing, after_ms, until_ms) if after_ms < until_ms else (), 1):

@@ -25,13 +25,13 @@ from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.coverage import held_schedule_ids
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, Page, Read, Steps
+from fencepost.runner.management.api.request_kinds import Change, Page, ReadContext
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.planning.moves import place
 from fencepost.runner.schedule_spec import Missed
@@ -119,18 +119,24 @@ def list_deliveries(
     return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)
 
 
-def preview(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Read]:
-    """Return a generator whose result is the read that lists the webhooks that `prepare` would resend."""
-    return _check_selection(_select_redeliveries(db, request, principal), request, principal)
-
-
-def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Change]:
-    """Return a generator whose result is the `Change` that resends an endpoint's oldest matching webhooks.
+def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Sliced[Change]:
+    """Return the change that resends an endpoint's oldest matching webhooks.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
     """
-    return _build_change(_select_redeliveries(db, request, principal), request)
+    selection = yield from _select_redeliveries(db, request, principal)
+    if not selection.run_ids and not selection.missed:
+        message = f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {format_timestamp(request.since_ms)}"
+        if selection.resolved:
+            message += f", except {selection.resolved:,} that a person has resolved"
+        raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
+    more: dict[str, object] = {"resolved": selection.resolved} if selection.resolved else {}
+    if selection.more_from_ms is not None:
+        more |= {"more_from": format_timestamp(selection.more_from_ms), "cursor": selection.cursor}
+    return Change(
+        lambda operation, _: Redeliver(operation, selection.run_ids, selection.missed, request.delivered), more
+    )
 
 
 def prepare_retry(request: RedeliveryRequest, principal: Principal) -> Change:
@@ -140,15 +146,13 @@ def prepare_retry(request: RedeliveryRequest, principal: Principal) -> Change:
     return Change(lambda operation, _: Redeliver(operation, ()))
 
 
-def _check_selection(steps: Steps[Selection], request: RedeliveryRequest, principal: Principal) -> Steps[Read]:
-    selection = yield from steps
-    return Read(partial(_preview_form, selection=selection, request=request, principal=principal), needs_commit=True)
-
-
-def _preview_form(
-    _: sqlite3.Connection, selection: Selection, request: RedeliveryRequest, principal: Principal, commit: Commit
-) -> RedeliveryForm:
-    """Return the part of a selection that the state machine would resend, or raise its refusal."""
+def preview(
+    db: sqlite3.Connection, context: ReadContext, request: RedeliveryRequest, principal: Principal
+) -> Sliced[RedeliveryForm]:
+    """Return the webhooks that `prepare` would resend, or raise the state machine's refusal."""
+    selection = yield from _select_redeliveries(db, request, principal)
+    db = yield
+    commit = context.commit(db)
     op, accepted = (
         Redeliver(UNSENT, selection.run_ids, selection.missed, request.delivered),
         list[str | MissedInstants](),
@@ -176,22 +180,6 @@ def _preview_form(
     )
 
 
-def _build_change(steps: Steps[Selection], request: RedeliveryRequest) -> Steps[Change]:
-    """Finish the selection and return its `Redeliver` change; raise a 409 `Problem` if it is empty."""
-    selection = yield from steps
-    if not selection.run_ids and not selection.missed:
-        message = f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {format_timestamp(request.since_ms)}"
-        if selection.resolved:
-            message += f", except {selection.resolved:,} that a person has resolved"
-        raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
-    more: dict[str, object] = {"resolved": selection.resolved} if selection.resolved else {}
-    if selection.more_from_ms is not None:
-        more |= {"more_from": format_timestamp(selection.more_from_ms), "cursor": selection.cursor}
-    return Change(
-        lambda operation, _: Redeliver(operation, selection.run_ids, selection.missed, request.delivered), more
-    )
-
-
 def _visible_endpoint(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> Endpoint:
     """Return the endpoint (namespace, name); raise the same Problem whether it is missing or not accessible."""
     found = queries.endpoint(db, *full_name) if may_access(principal, full_name[0]) else None
@@ -208,8 +196,8 @@ def _require_enabled(endpoint: Endpoint | None) -> None:
         raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
 
 
-def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
-    """Return a generator to select the oldest deliveries to resend; raise if the endpoint is not visible or is off.
+def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Sliced[Selection]:
+    """Select the oldest deliveries to resend; raise if the endpoint is not visible or is off.
 
     It takes Failed, Skipped and missed deliveries, and Succeeded ones too if `request.delivered` is set.
     Resolved ones are only counted.
@@ -228,17 +216,13 @@ def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, pri
     resolved = deliveries.count_resolved(db, request.endpoint, states, since_ms, request.after)
     resolved += sum(each.skip.count for each in missed_ranges if is_resolved(each.skip))
     unresolved = sorted((each for each in missed_ranges if not is_resolved(each.skip)), key=lambda each: each.from_ms)
-    steps = _take_oldest(runs, unresolved, queries.head(db).cluster_id, request.after)
-    return _with_resolved(steps, resolved)
-
-
-def _with_resolved(steps: Steps[Selection], count: int) -> Steps[Selection]:
-    return replace((yield from steps), resolved=count)
+    selection = yield from _take_oldest(runs, unresolved, queries.head(db).cluster_id, request.after)
+    return replace(selection, resolved=resolved)
 
 
 def _take_oldest(
     runs: Sequence[tuple[int, str]], missed_ranges: Sequence[_MissedRange], cluster_id: str, after: str
-) -> Steps[Selection]:
+) -> Sliced[Selection]:
     """Select the oldest runs and missed occurrences beyond the run ID `after` that fit into one operation.
 
     Run IDs sort by time and are known before a missed occurrence has a run, so the last one is an exact cursor.
@@ -283,7 +267,7 @@ def _take_oldest(
     return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
 
 
-def _missed_times(missed: _MissedRange, limit: int) -> Steps[list[int] | None]:
+def _missed_times(missed: _MissedRange, limit: int) -> Sliced[list[int] | None]:
     """Return up to `limit` missed times from `missed.from_ms`; None if the definition no longer reproduces the range."""
     row, skip = missed.schedule, missed.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
@@ -301,7 +285,7 @@ def _missed_times(missed: _MissedRange, limit: int) -> Steps[list[int] | None]:
     return found
 
 
-def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Steps[MissedInstants]:
+def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Sliced[MissedInstants]:
     """Return the consecutive `times_ms` to redeliver, with the skip ranges that remain before and after them."""
     row, skip = missed.schedule, missed.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
@@ -314,7 +298,7 @@ def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Steps[MissedI
     return MissedInstants(skip.schedule_id, revision, skip.first_ms, tuple(times_ms), left, moved_ms)
 
 
-def _skip_ranges_between(timing: Timing, after_ms: int, until_ms: int) -> Steps[list[Missed]]:
+def _skip_ranges_between(timing: Timing, after_ms: int, until_ms: int) -> Sliced[list[Missed]]:
     """Return the occurrences in a span as consecutive ranges per skip reason, which defaults to `missed_window`."""
     found: list[Missed] = []
     for n, each in enumerate(unmerged_tallies(timing, after_ms, until_ms), 1):

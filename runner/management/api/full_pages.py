@@ -3,12 +3,12 @@
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from itertools import chain
 from typing import Final, Generic, TypeVar
 
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.api.request_kinds import Page, Read, Steps, after_yield
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.management.api.request_kinds import Page
 
 MAX_SEARCHES: Final = 10
 """Searches per request, so that the response comes within any client's timeout."""
@@ -33,13 +33,15 @@ class PageSearch(Generic[R, C]):
     to_forms: Callable[[sqlite3.Connection, Sequence[R]], Iterable[object]]
     must_fill: bool = False
 
-    def read(
-        self, db: sqlite3.Connection, cursor: C | None, limit: int, parts: Sequence[Iterable[object]] = ()
-    ) -> Page | Steps[Read]:
-        """Search once, and return the page or the read that continues it. `parts` holds the forms so far."""
-        rows, reached = self.find(db, self.selection, cursor, limit)
-        parts = [*parts, self.to_forms(db, rows)]
-        if reached is None or len(rows) == limit or (len(parts) == MAX_SEARCHES and not self.must_fill):
-            page = Page(chain(*parts), None if reached is None else str(reached))
-            return page if self.selection.outstanding else replace(page, rows_per_step=ROWS_PER_STEP)
-        return after_yield(Read(partial(self.read, cursor=reached, limit=limit - len(rows), parts=parts)))
+    def read(self, db: sqlite3.Connection, cursor: C | None, limit: int) -> Sliced[Page]:
+        """Search until the page is full, the list ends or the searches are used up."""
+        parts: list[Iterable[object]] = []
+        while True:
+            rows, cursor = self.find(db, self.selection, cursor, limit)
+            parts.append(self.to_forms(db, rows))
+            limit -= len(rows)
+            if cursor is None or limit == 0 or (len(parts) == MAX_SEARCHES and not self.must_fill):
+                break
+            db = yield
+        page = Page(chain(*parts), None if cursor is None else str(cursor))
+        return page if self.selection.outstanding else replace(page, rows_per_step=ROWS_PER_STEP)

@@ -1,9 +1,7 @@
 """Warns of the dependants that a backfill holds back, because a predecessor or a pruned run may have done their work."""
 
-import sqlite3
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.models.common import ActionForm
@@ -12,6 +10,7 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import occurrence_run_i
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.dependency import Upstream
 from fencepost.runner.checkpoint.tables import predecessors
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.rerun_dependants import (
@@ -19,7 +18,7 @@ from fencepost.runner.management.advice.rerun_dependants import (
     is_pruned_by_next_sweep,
     pruned_dependants,
 )
-from fencepost.runner.management.api.request_kinds import Read, after_yield
+from fencepost.runner.management.api.request_kinds import ReadContext
 from fencepost.runner.schedule_spec import FullName
 
 _SLICE: Final = 10
@@ -42,10 +41,10 @@ def _downstream_of(commit: Commit, name: FullName) -> Iterator[Schedule]:
         yield from _downstream_of(commit, dependant.spec.full_name)
 
 
-def read_backfill_warnings(
-    schedule: Schedule, chosen_ms: Sequence[int], doubted_ms: Sequence[int], finish: Callable[[list[str]], object]
-) -> Read:
-    """Return the read that passes a backfill's warnings to `finish`.
+def backfill_warnings(
+    context: ReadContext, schedule: Schedule, chosen_ms: Sequence[int], doubted_ms: Sequence[int]
+) -> Sliced[list[str]]:
+    """Return the warnings of a backfill.
 
     Args:
         chosen_ms: the occurrences that it runs. Each is assumed to succeed.
@@ -53,9 +52,9 @@ def read_backfill_warnings(
     """
     counts = Counter[DependantForm]()
     pruned_ms = defaultdict[str, list[int]](list)
-
-    def count_slice(db: sqlite3.Connection, start: int, commit: Commit) -> object:
-        end = start + _SLICE
+    for start in range(0, max(len(chosen_ms), len(doubted_ms)), _SLICE):
+        db = yield
+        commit, end = context.commit(db), start + _SLICE
         for at_ms in doubted_ms[start:end]:
             if predecessors.may_have_run(db, schedule, at_ms):
                 counts[DependantForm(schedule.spec.qualified_name, starts=False, is_newer=True)] += 1
@@ -65,12 +64,8 @@ def read_backfill_warnings(
             counts.update(each for each in follow_success(commit, schedule.spec.full_name, success) if not each.starts)
             for name in pruned_dependants(commit, schedule.spec.full_name, success):
                 pruned_ms[name].append(at_ms)
-        if end < max(len(chosen_ms), len(doubted_ms)):
-            return after_yield(Read(partial(count_slice, start=end), needs_commit=True))
-        warnings = [each.warning(count) for each, count in counts.items()]
-        return finish(warnings + [_describe_pruned(name, times_ms) for name, times_ms in pruned_ms.items()])
-
-    return Read(partial(count_slice, start=0), needs_commit=True)
+    warnings = [each.warning(count) for each, count in counts.items()]
+    return warnings + [_describe_pruned(name, times_ms) for name, times_ms in pruned_ms.items()]
 
 
 def _describe_pruned(name: str, times_ms: Sequence[int]) -> str:

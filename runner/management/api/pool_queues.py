@@ -1,7 +1,7 @@
 """Counts the runs that wait for the pool slot of an attempt that awaits attestation."""
 
 import sqlite3
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -12,7 +12,6 @@ from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt import is_attestable
 from fencepost.runner.checkpoint.tables.pool_queue import pools_held_up_by
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.api.reader import read_in_slices
 from fencepost.runner.management.api.run_totals import scan_pending
 
 F = TypeVar("F", ShowForm, UnknownForm)
@@ -23,14 +22,12 @@ def uncounted_queues(db: sqlite3.Connection, attempts: Iterable[Attempt]) -> dic
     return {name: PoolQueue(name, 0) for name in pools_held_up_by(db, filter(is_attestable, attempts))}
 
 
-def count_queues(principal: Principal, forms: list[F], respond: Callable[[list[F]], object]) -> object:
-    """Count the runs in the forms' pool queues, which may be very long. Return the response, or a `Read` of it."""
-
-    def search() -> Sliced[object]:
-        pending = yield from scan_pending(principal.namespaces)
-        return respond([_with_count(form, pending) for form in forms])
-
-    return read_in_slices(search()) if any(form.pool_queue for form in forms) else respond(forms)
+def count_queues(principal: Principal, forms: list[F]) -> Sliced[list[F]]:
+    """Count the runs in the forms' pool queues, which may be very long."""
+    if not any(form.pool_queue for form in forms):
+        return forms
+    pending = yield from scan_pending(principal.namespaces)
+    return [_with_count(form, pending) for form in forms]
 
 
 def _with_count(form: F, pending: Mapping[str, int]) -> F:

@@ -1,26 +1,27 @@
 """The kinds of parsed request: reads, changes and owner-only requests."""
 
 import sqlite3
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, Self
 
 from fencepost.cluster.http.listener import Reply
+from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.api.ports import JoinConfig, Voter
+from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.management.api.ports import JoinConfig, Member, Owner, Voter
 from fencepost.runner.management.deployment.footprint import Footprint
 from fencepost.runner.workers.fleet import Fleet
 
 CHEAP_ROWS_PER_STEP: Final = 200
 """Runs or events converted between yields to the event loop; each takes microseconds."""
 
-T = TypeVar("T")
 NewId = Callable[[], str]
-Steps: TypeAlias = Generator[None, None, T]
-"""A computation without database access that yields to the event loop between steps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,27 +40,39 @@ class Page:
 
 
 @dataclass(frozen=True, slots=True)
+class ReadContext:
+    """What a query may need beside the tables. Each method returns the present value, so a later slice asks again."""
+
+    node: Member
+    clock: Clock
+    owner: Owner
+
+    def now_ms(self) -> int:
+        """Return this voter's time. The checkpoint's time does not advance while it is idle."""
+        return self.clock.wall_ms()
+
+    def commit(self, db: sqlite3.Connection) -> Commit:
+        """Return a read-only `Commit` with that time and the cluster version."""
+        return Commit.read_only(db, self.now_ms(), self.node.cluster_version)
+
+    def fleet(self) -> Fleet:
+        return self.owner.fleet()
+
+    def diagnoser(self, db: sqlite3.Connection) -> DiagnoseTarget:
+        """Return the function that explains why no worker starts a target. It counts drained workers out."""
+        return self.owner.fleet(queries.drained_workers(db)).diagnose
+
+
+@dataclass(frozen=True, slots=True)
 class Read:
-    """A query that returns the response or raises a `Problem`.
+    """A query that returns the response or raises a `Problem`. It may also return a lazy `Page`, or be `Sliced`."""
 
-    It may also return a lazy `Page`, `Steps` or another `Read`.
+    query: Callable[[sqlite3.Connection, ReadContext], object]
 
-    Attributes:
-        needs_diagnosis: the query is also given `DiagnoseTarget`, as `diagnose`.
-        needs_fleet: it is also given the connected workers, as `fleet`.
-        needs_liveness: it is also given `IsStillRunning`, as `is_running`.
-        needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
-        needs_commit: it is also given a read-only `Commit` with that time and the cluster version, as `commit`.
-        is_long: it can stall the event loop, so an owner announces it to the other voters.
-    """
-
-    query: Callable[..., object]
-    needs_diagnosis: bool = False
-    needs_clock: bool = False
-    needs_commit: bool = False
-    needs_fleet: bool = False
-    needs_liveness: bool = False
-    is_long: bool = False
+    @classmethod
+    def of_tables(cls, query: Callable[[sqlite3.Connection], object]) -> Self:
+        """Return the read of a query that needs no context."""
+        return cls(lambda db, _: query(db))
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,15 +102,15 @@ class DeferredChange:
     """A change that the owner computes from stored state.
 
     Attributes:
-        query: returns the change, or the steps to it or to a further query; all of them may raise a Problem.
-        retry: given a key's stored result, returns a placeholder change or the steps to one. It raises a Problem
-            only for a hidden namespace, because a retry must get that result.
+        query: returns the change, or raises a Problem.
+        retry: given a key's stored result, returns a placeholder change. It raises a Problem only for a hidden
+            namespace, because a retry must get that result.
         locked_namespaces: held from the query until the commit; see `namespace_locks`.
         footprint: narrows that to a part of them.
     """
 
-    query: Callable[[sqlite3.Connection], Change | Read | Steps[Change | Read]]
-    retry: Callable[[OpResult], Change | Steps[Change | Read]]
+    query: Callable[[sqlite3.Connection, ReadContext], Change | Sliced[Change]]
+    retry: Callable[[sqlite3.Connection, ReadContext, OpResult], Change | Sliced[Change]]
     locked_namespaces: frozenset[str] = frozenset()
     footprint: Callable[[sqlite3.Connection], Footprint | None] = lambda _: None
 
@@ -115,9 +128,3 @@ class OwnerRequest:
 
 
 ParsedRequest = Read | Change | DeferredChange | OwnerRequest
-
-
-def after_yield(read: Read) -> Steps[Read]:
-    """Continue with another read after yielding to the event loop."""
-    yield
-    return read

@@ -14,9 +14,9 @@ from fencepost.runner.checkpoint.apply.resolve_period import check_period
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
-from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_pruned
 from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import local_date
 from fencepost.runner.management.advice.ports import UNSENT
@@ -25,7 +25,7 @@ from fencepost.runner.management.api.backfill import ScheduleRange
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.named_period import check_not_too_far, read_period
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read, Steps, after_yield
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
 from fencepost.runner.management.api.resolve_range import change_with_advice, locate_cuts
 from fencepost.runner.management.forms.advice import Advice
 
@@ -33,12 +33,10 @@ from fencepost.runner.management.forms.advice import Advice
 def parse(body: ResolvePeriodBody, principal: Principal) -> DeferredChange:
     # No definition has revision 0, so the state machine refuses this unless its key has a stored result.
     op = ResolvePeriod(UNSENT, body.namespace, body.name, body.outcome, 0, 0, day=date.min)
-    read = Read(partial(_read_records, op=op, text=body.period, principal=principal), needs_commit=True)
-
-    def retry(stored: OpResult) -> Steps[Read]:
-        return after_yield(Read(lambda _, commit: _change(commit, op, stored.detail), needs_commit=True))
-
-    return DeferredChange(lambda _: read, retry=retry)
+    return DeferredChange(
+        partial(_prepare, op=op, text=body.period, principal=principal),
+        retry=lambda db, context, stored: _change(context.commit(db), op, stored.detail),
+    )
 
 
 def _change(commit: Commit, op: ResolvePeriod, report: Mapping[str, Any]) -> Change:
@@ -46,10 +44,11 @@ def _change(commit: Commit, op: ResolvePeriod, report: Mapping[str, Any]) -> Cha
     return change_with_advice(commit, op, {"changed": report.get("changed", [])[:1]})
 
 
-def _read_records(
-    db: sqlite3.Connection, *, op: ResolvePeriod, text: str, principal: Principal, commit: Commit
-) -> Steps[Read]:
-    """Read the period; return a generator that completes the operation."""
+def _prepare(
+    db: sqlite3.Connection, context: ReadContext, *, op: ResolvePeriod, text: str, principal: Principal
+) -> Sliced[Change]:
+    """Read the period, and complete the operation."""
+    commit = context.commit(db)
     schedule = queries.schedule_named(db, op.namespace, op.name)
     if schedule is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)
@@ -66,16 +65,10 @@ def _read_records(
     op = _with_times(op, period)
     skips = coverage.skips_within(db, schedule.schedule_id, op.first_ms, op.last_ms, MAX_WAITING)
     span = ScheduleRange(op.namespace, op.name, op.first_ms, op.last_ms)
-
-    def build() -> Steps[Read]:
-        complete = replace(op, cuts=(yield from locate_cuts(span, schedule, period.root, skips)))
-
-        def finish(_db: sqlite3.Connection, commit: Commit) -> Change:
-            return _change(commit, complete, dry_run(commit, complete, principal, check_period).report())
-
-        return Read(finish, needs_commit=True)
-
-    return build()
+    op = replace(op, cuts=(yield from locate_cuts(span, schedule, period.root, skips)))
+    db = yield
+    commit = context.commit(db)
+    return _change(commit, op, dry_run(commit, op, principal, check_period).report())
 
 
 def _with_times(op: ResolvePeriod, period: TriggerPeriod) -> ResolvePeriod:

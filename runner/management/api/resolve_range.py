@@ -3,7 +3,6 @@
 import sqlite3
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import takewhile
 from typing import Any
 
@@ -21,6 +20,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.dependant_backfills import backfills_after, response_fields
@@ -31,14 +31,7 @@ from fencepost.runner.management.api.backfill import ScheduleRange, parse_range,
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    DeferredChange,
-    ParsedRequest,
-    Read,
-    Steps,
-    after_yield,
-)
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.planning.moves import due_until_ms, placements, upcoming
 
@@ -53,20 +46,24 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
     op = ResolveRange(UNSENT, span.namespace, span.name, body.outcome, span.first_ms, span.last_ms)
     if body.unless_resolved:
         op = replace(op, unless_resolved=True)
-    plan = partial(_read_records, op=op, span=span, principal=principal, is_dry_run=body.dry_run)
-    read = Read(plan, needs_commit=True)
-    if body.dry_run:
-        return read
 
-    def retry(stored: OpResult) -> Steps[Read]:
-        return after_yield(Read(partial(_repeat_change, op=op, stored=stored), needs_commit=True))
+    def preview(db: sqlite3.Connection, context: ReadContext) -> Sliced[RangePreview]:
+        complete = yield from _complete_op(context.commit(db), op, span, principal)
+        db = yield
+        report = dry_run(context.commit(db), complete, principal, check_range).report()
+        return convert(report | _warning_fields(db, complete, report), RangePreview)
 
-    return DeferredChange(lambda _: read, retry=retry)
+    def prepare(db: sqlite3.Connection, context: ReadContext) -> Sliced[Change]:
+        complete = yield from _complete_op(context.commit(db), op, span, principal)
+        db = yield
+        commit = context.commit(db)
+        return change_with_advice(commit, complete, dry_run(commit, complete, principal, check_range).report())
 
+    def repeat(db: sqlite3.Connection, context: ReadContext, stored: OpResult) -> Change:
+        """Return the change that gets a key's stored result, with its advice, which is not stored."""
+        return change_with_advice(context.commit(db), op, stored.detail)
 
-def _repeat_change(_db: sqlite3.Connection, *, op: ResolveRange, stored: OpResult, commit: Commit) -> Change:
-    """Return the change that gets a key's stored result, with its advice, which is not stored."""
-    return change_with_advice(commit, op, stored.detail)
+    return Read(preview) if body.dry_run else DeferredChange(prepare, retry=repeat)
 
 
 def change_with_advice(commit: Commit, op: ResolveRange, report: Mapping[str, Any]) -> Change:
@@ -99,16 +96,9 @@ def _spans_done(op: ResolveRange, report: Mapping[str, Any]) -> list[ScheduleRan
     return [parse_range(op.namespace, op.name, each.first, each.last) for each in changed]
 
 
-def _read_records(
-    db: sqlite3.Connection,
-    *,
-    op: ResolveRange,
-    span: ScheduleRange,
-    principal: Principal,
-    is_dry_run: bool,
-    commit: Commit,
-) -> Steps[Read]:
-    """Read the schedule and its records in the range; return a generator that completes the operation."""
+def _complete_op(commit: Commit, op: ResolveRange, span: ScheduleRange, principal: Principal) -> Sliced[ResolveRange]:
+    """Read the schedule and its records in the range, and add what only the calendar knows about them."""
+    db = commit.tables
     schedule = queries.schedule_named(db, span.namespace, span.name)
     if schedule is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)
@@ -129,16 +119,10 @@ def _read_records(
         for state in RunState
         for at_ms in coverage.run_times_within(db, schedule_id, state, *within)
     }
-    finish = partial(_change_or_preview, principal=principal, is_dry_run=is_dry_run)
-
-    def build() -> Steps[Read]:
-        instants = yield from _times_outside_skips(op, span, root, skips, run_times)
-        cuts = yield from locate_cuts(span, schedule, root, skips)
-        unplanned_after_ms = _unplanned_after_ms(schedule, span, commit.head.restored_ms)
-        complete = replace(op, instants=instants, cuts=cuts, unplanned_after_ms=unplanned_after_ms)
-        return Read(partial(finish, op=complete), needs_commit=True)
-
-    return build()
+    unplanned_after_ms = _unplanned_after_ms(schedule, span, commit.head.restored_ms)
+    instants = yield from _times_outside_skips(op, span, root, skips, run_times)
+    cuts = yield from locate_cuts(span, schedule, root, skips)
+    return replace(op, instants=instants, cuts=cuts, unplanned_after_ms=unplanned_after_ms)
 
 
 def _refuse_waiting_occurrence(schedule: Schedule, span: ScheduleRange, now_ms: int) -> None:
@@ -160,7 +144,7 @@ def _refuse_waiting_occurrence(schedule: Schedule, span: ScheduleRange, now_ms: 
 
 def _times_outside_skips(
     op: ResolveRange, span: ScheduleRange, root: Schedule, skips: Sequence[SkipRange], run_times: set[int]
-) -> Steps[tuple[int, ...]]:
+) -> Sliced[tuple[int, ...]]:
     """Return the times of runs, and the calendar's times between the skip ranges, which may be of any size.
 
     Raises:
@@ -182,7 +166,7 @@ def _times_outside_skips(
     return tuple(times_ms)
 
 
-def _calendar_times(schedule: Schedule, first_ms: int, last_ms: int, limit: int) -> Steps[list[int]]:
+def _calendar_times(schedule: Schedule, first_ms: int, last_ms: int, limit: int) -> Sliced[list[int]]:
     """Return up to `limit` of a calendar's times in an inclusive span, without the excluded ones."""
     times_ms: list[int] = []
     try:
@@ -200,7 +184,7 @@ def _calendar_times(schedule: Schedule, first_ms: int, last_ms: int, limit: int)
 
 def locate_cuts(
     span: ScheduleRange, schedule: Schedule, root: Schedule, skips: Sequence[SkipRange]
-) -> Steps[tuple[SkipCut, ...]]:
+) -> Sliced[tuple[SkipCut, ...]]:
     """Locate the requested times in the first and last skip range. Only those can reach beyond the request."""
     cuts = []
     for skip in dict.fromkeys((*skips[:1], *skips[-1:])) if schedule.deleted_ms is None else ():
@@ -218,12 +202,3 @@ def _unplanned_after_ms(schedule: Schedule, span: ScheduleRange, restored_ms: in
         return None  # planning has yet to count the runs that the restore may have lost
     earlier = takewhile(lambda each: each.at_ms < span.first_ms, placements(schedule, schedule.watermark_ms))
     return schedule.watermark_ms if all(each.skipped in DELIBERATE for each in earlier) else None
-
-
-def _change_or_preview(
-    db: sqlite3.Connection, *, op: ResolveRange, principal: Principal, is_dry_run: bool, commit: Commit
-) -> RangePreview | Change:
-    report = dry_run(commit, op, principal, check_range).report()
-    if is_dry_run:
-        return convert(report | _warning_fields(db, op, report), RangePreview)
-    return change_with_advice(commit, op, report)

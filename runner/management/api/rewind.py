@@ -5,7 +5,6 @@ plans a paused or deleted schedule, so the past part of its required work is kep
 """
 
 import sqlite3
-from functools import partial
 from typing import Final
 
 from msgspec import UNSET
@@ -25,8 +24,7 @@ from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.calendar_evidence import locate_cut
 from fencepost.runner.management.api.parameters import body_without_query
-from fencepost.runner.management.api.reader import read_in_slices
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read, Steps
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
 from fencepost.runner.management.api.router import Router
 
 router: Final = Router()
@@ -40,12 +38,19 @@ _NEXT_SCHEDULES: Final = (
 @router.post(REWIND_CLOCK)
 def rewind_clock(request: Request) -> DeferredChange:
     body_without_query(request, REWIND_CLOCK.body)
-    read = Read(lambda _, now_ms: read_in_slices(_scan_ahead(now_ms)), needs_clock=True)
-    return DeferredChange(lambda _: read, retry=lambda _: Change(lambda operation, _: RewindClock(operation)))
+    return DeferredChange(_prepare, retry=lambda *_: Change(lambda operation, _: RewindClock(operation)))
 
 
-def _scan_ahead(now_ms: int) -> Sliced[Read]:
-    """Find the schedules that the next step rewinds, and lead to the read that examines them."""
+def _prepare(db: sqlite3.Connection, context: ReadContext) -> Sliced[Change]:
+    now_ms = context.now_ms()
+    schedule_ids = yield from _scan_ahead(now_ms)
+    db = yield
+    missed = _find_missed(context.commit(db), schedule_ids, now_ms)
+    return (yield from _build_change(missed, now_ms))
+
+
+def _scan_ahead(now_ms: int) -> Sliced[list[str]]:
+    """Find the schedules that the next step rewinds."""
     ahead: list[str] = []
     after = ""
     while len(ahead) < MAX_PER_STEP:
@@ -55,12 +60,12 @@ def _scan_ahead(now_ms: int) -> Sliced[Read]:
         if len(rows) < INDEX_SLICE_ROWS:
             break
         after = rows[-1][0]
-    return Read(partial(_find_missed, ahead[:MAX_PER_STEP], now_ms), needs_commit=True)
+    return ahead[:MAX_PER_STEP]
 
 
-def _find_missed(schedule_ids: list[str], now_ms: int, db: sqlite3.Connection, *, commit: Commit) -> Steps[Change]:
+def _find_missed(commit: Commit, schedule_ids: list[str], now_ms: int) -> list[tuple[Schedule, SkipRange]]:
     """Find the stopped schedules among these whose missed required work spans the voter's time."""
-    missed = []
+    db, missed = commit.tables, []
     for schedule_id in schedule_ids:
         schedule = queries.schedule(db, schedule_id)
         if schedule is None or schedule.enabled:
@@ -68,10 +73,10 @@ def _find_missed(schedule_ids: list[str], now_ms: int, db: sqlite3.Connection, *
         for skip in coverage.skips_within(db, schedule_id, now_ms, now_ms, 1):
             if skip.reason == MISSED_WINDOW and (is_outstanding(skip) or has_required_dependant(commit, schedule)):
                 missed.append((schedule, skip))  # noqa: PERF401 -- clearer as a loop
-    return _build_change(missed, now_ms)
+    return missed
 
 
-def _build_change(missed: list[tuple[Schedule, SkipRange]], now_ms: int) -> Steps[Change]:
+def _build_change(missed: list[tuple[Schedule, SkipRange]], now_ms: int) -> Sliced[Change]:
     past = []
     for schedule, skip in missed:
         try:

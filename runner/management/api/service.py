@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
@@ -65,7 +66,14 @@ from fencepost.runner.management.api.replies import (
     result_reply,
     unavailable,
 )
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import (
+    Change,
+    DeferredChange,
+    OwnerRequest,
+    ParsedRequest,
+    Read,
+    ReadContext,
+)
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.api.stored_results import (
@@ -234,7 +242,7 @@ class Management:
 
     def reader(self, principal: Principal) -> Reader:
         """Return a reader that charges its work to this principal."""
-        return Reader(self.node, self.read_budget, principal.account, self.clock, self.owner, self.log_url)
+        return Reader(ReadContext(self.node, self.clock, self.owner), self.read_budget, principal.account, self.log_url)
 
     async def _resolve_deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
         """Compute a deferred change from the current state.
@@ -242,14 +250,12 @@ class Management:
         A retry skips the computation and gets its stored result.
         """
 
-        def query(db: sqlite3.Connection) -> object:
+        def query(db: sqlite3.Connection, context: ReadContext) -> Change | Sliced[Change]:
             """Prepare the change, or only a placeholder if its idempotency key already has a stored result."""
             stored = queries.stored_result(db, operation.key)
-            return parsed.query(db) if stored is None else parsed.retry(stored[1])
+            return parsed.query(db, context) if stored is None else parsed.retry(db, context, stored[1])
 
-        change = await self.reader(principal).resolve(Read(query))
-        assert isinstance(change, Change), "what the owner works out is a change"
-        return change
+        return await self.reader(principal).evaluate(query)
 
     async def _answer_as_owner(
         self, endpoint: Endpoint, parsed: Change | DeferredChange | OwnerRequest, request: Request

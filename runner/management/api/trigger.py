@@ -1,7 +1,6 @@
 """Turns a trigger request into an operation, or refuses it for the period of its schedule's `once`."""
 
 import sqlite3
-from functools import partial
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -25,7 +24,7 @@ from fencepost.runner.management.advice.trigger_replacement import preview_repla
 from fencepost.runner.management.api.named_period import check_not_too_far, read_period
 from fencepost.runner.management.api.permissions import live_schedule
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Read
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
 from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.management.forms.advice import Advice
 
@@ -35,27 +34,27 @@ def parse(body: ManualBody, principal: Principal) -> DeferredChange:
     if body.period is not None:
         return _parse_named(replace(op, force=body.force or UNSET), body.period, principal)
 
-    def query(db: sqlite3.Connection) -> Change | Read:
+    def query(db: sqlite3.Connection, context: ReadContext) -> Change:
         schedule = queries.schedule_named(db, body.namespace, body.name)
         if schedule is None or not schedule.spec.once:
             return _change(op)
-        checked = replace(op, force=body.force or UNSET)
-        return Read(partial(_check_period, op=checked, principal=principal), needs_commit=True)
+        return _check_period(db, replace(op, force=body.force or UNSET), principal, context.commit(db))
 
-    return DeferredChange(query, retry=lambda _: _change(op))
+    return DeferredChange(query, retry=lambda *_: _change(op))
 
 
 def _parse_named(op: Trigger, text: str, principal: Principal) -> DeferredChange:
     # The state machine refuses this if it has no better refusal, so it can never run the current period instead.
     unchecked = _change(replace(op, checked_until_ms=0))
 
-    def check(db: sqlite3.Connection, commit: Commit) -> Change:
+    def check(db: sqlite3.Connection, context: ReadContext) -> Change:
+        commit = context.commit(db)
         schedule = queries.schedule_named(db, op.namespace, op.name)
         if schedule is None or _is_refused_anyway(commit, schedule, op, principal):
             return unchecked
         return _change(_with_named_period(op, read_period(commit, schedule, text)))
 
-    return DeferredChange(lambda _: Read(check, needs_commit=True), retry=lambda _: unchecked)
+    return DeferredChange(check, retry=lambda *_: unchecked)
 
 
 def _with_named_period(op: Trigger, period: TriggerPeriod) -> Trigger:

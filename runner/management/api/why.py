@@ -1,7 +1,7 @@
 """Explains the outcome of each occurrence in a time range."""
 
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,18 +15,18 @@ from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, 
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, Verdict
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once_evidence import once_decides
-from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.repeat_evidence import caution_reasons_of_occurrences
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
@@ -35,7 +35,7 @@ from fencepost.runner.management.api.dependency_chains import Chain, DependencyC
 from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Read, Steps
+from fencepost.runner.management.api.request_kinds import Read, ReadContext
 from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
@@ -82,15 +82,15 @@ def explain_range(span: ScheduleRange, principal: Principal, *, newest: bool = F
     Args:
         newest: truncate a range with too many occurrences to the latest ones, instead of refusing it.
     """
-    return Read(partial(_read_schedule, span=span, principal=principal, newest=newest), needs_diagnosis=True)
+    return Read(partial(_explain, span=span, principal=principal, newest=newest))
 
 
-def _read_schedule(
-    db: sqlite3.Connection, span: ScheduleRange, principal: Principal, *, newest: bool, diagnose: DiagnoseTarget
-) -> Steps[Read]:
-    """Read the schedule and its upstream chain, and return a generator to enumerate its occurrences in the span."""
+def _explain(
+    db: sqlite3.Connection, context: ReadContext, span: ScheduleRange, principal: Principal, *, newest: bool
+) -> Sliced[list[WhyForm]]:
+    """Read the schedule and its upstream chain, enumerate its occurrences in the span, and explain them."""
     row = visible_schedule(db, principal, (span.namespace, span.name))
-    chains = DependencyChains(db, diagnose)
+    chains = DependencyChains(db, context.diagnoser(db))
     chain = chains.chain_of(row)
     if newest:
         span = _with_shifted_into(span, chain[-1])
@@ -107,7 +107,16 @@ def _read_schedule(
         found = with_held_periods(found, held)
         return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])
 
-    return _enumerate_occurrences(span, chain, forms, newest=newest, with_reasons=may_read_output(principal))
+    try:
+        if newest:
+            span = yield from _truncate_to_latest(span, chain[-1])
+        planned = yield from _enumerate_occurrences(span, forms)
+    except BadExpression as error:
+        raise unprocessable(str(error)) from error
+    calendar = yield from _match_skips(span, chain[-1], planned)
+    db = yield
+    revisions, with_reasons = _revisions(chain), may_read_output(principal)
+    return _explain_all(db, context, span, revisions, calendar, newest=newest, with_reasons=with_reasons)
 
 
 def _with_shifted_into(span: ScheduleRange, root: Schedule) -> ScheduleRange:
@@ -125,65 +134,35 @@ def _with_shifted_into(span: ScheduleRange, root: Schedule) -> ScheduleRange:
 
 
 def _enumerate_occurrences(
-    span: ScheduleRange,
-    chain: Chain,
-    forms: Callable[[int], Iterator[tuple[int, PlannedForm]]],
-    *,
-    newest: bool,
-    with_reasons: bool,
-) -> Steps[Read]:
-    """Enumerate the stored definition's occurrences in a range, yielding regularly; return the read that explains them.
-
-    Beyond `MAX_WAITING` occurrences, `newest` keeps the latest ones instead of raising.
+    span: ScheduleRange, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]]
+) -> Sliced[Planned]:
+    """Enumerate the stored definition's occurrences in a range; raise a 422 if there are too many.
 
     Args:
         forms: yields the occurrences after a time.
-        with_reasons: the caller may read the reasons of resolutions.
-
-    Raises:
-        Problem: 422 if there are too many.
     """
     planned: Planned = {}
-    try:
-        if newest:
-            span = yield from _truncate_to_latest(span, chain[-1])
-        for at_ms, form in forms(span.first_ms - 1):
-            if at_ms > span.last_ms:
-                break
-            if len(planned) == MAX_WAITING:
-                raise too_many_occurrences(span, at_ms, "one query")
-            assert isinstance(form, ExplainedForm), "asked for"
-            planned[at_ms] = form
-            if len(planned) % STEP == 0:
-                yield
-    except BadExpression as error:
-        raise unprocessable(str(error)) from error
-
-    def match_skips(skips: Sequence[SkipRange]) -> Steps[Read]:
-        """Find which occurrences the recorded skips cover, then return the read that explains the whole range."""
-        slices = yield from calendar_evidence.reproducible_slices(chain[-1], skips, span.first_ms, span.last_ms)
-        calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
-        return Read(
-            partial(
-                _explain_all,
-                span=span,
-                revisions=_revisions(chain),
-                calendar=calendar,
-                newest=newest,
-                with_reasons=with_reasons,
-            ),
-            needs_diagnosis=True,
-            needs_commit=True,
-        )
-
-    return Read(
-        lambda db: match_skips(
-            coverage.skips_within(db, chain[-1].schedule_id, span.first_ms, span.last_ms, MAX_WAITING)
-        )
-    )
+    for at_ms, form in forms(span.first_ms - 1):
+        if at_ms > span.last_ms:
+            break
+        if len(planned) == MAX_WAITING:
+            raise too_many_occurrences(span, at_ms, "one query")
+        assert isinstance(form, ExplainedForm), "asked for"
+        planned[at_ms] = form
+        if len(planned) % STEP == 0:
+            yield
+    return planned
 
 
-def _truncate_to_latest(span: ScheduleRange, root: Schedule) -> Steps[ScheduleRange]:
+def _match_skips(span: ScheduleRange, root: Schedule, planned: Planned) -> Sliced[_Calendar]:
+    """Find which occurrences the recorded skips cover."""
+    db = yield
+    skips = coverage.skips_within(db, root.schedule_id, span.first_ms, span.last_ms, MAX_WAITING)
+    slices = yield from calendar_evidence.reproducible_slices(root, skips, span.first_ms, span.last_ms)
+    return _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
+
+
+def _truncate_to_latest(span: ScheduleRange, root: Schedule) -> Sliced[ScheduleRange]:
     """Shorten a range to its last `MAX_WAITING` occurrences.
 
     Searches backward hour by hour, because calendars only iterate forward and a day may have 86,400.
@@ -210,13 +189,12 @@ def _revisions(chain: Chain) -> list[int]:
 
 def _explain_all(
     db: sqlite3.Connection,
+    context: ReadContext,
     span: ScheduleRange,
     revisions: list[int],
     calendar: _Calendar,
-    newest: bool,  # noqa: FBT001 -- by its name, as all of them
-    diagnose: DiagnoseTarget,
     *,
-    commit: Commit,
+    newest: bool,
     with_reasons: bool,
 ) -> list[WhyForm]:
     """Explain each occurrence, including recorded ones from earlier definitions.
@@ -224,6 +202,7 @@ def _explain_all(
     Raises `Problem` if a definition changed meanwhile, or if there are too many and `newest` is not set.
     Each explanation includes whether it launched and any backfill command that would run it.
     """
+    commit, diagnose = context.commit(db), context.diagnoser(db)
     row = queries.schedule_named(db, span.namespace, span.name)
     chains = DependencyChains(db, diagnose)
     chain = () if row is None else chains.chain_of(row)

@@ -97,7 +97,7 @@ class _Search:
     def read_slice(self, db: sqlite3.Connection) -> None:
         assert self.running is not None, "only a running search is read"
         self.slices_left -= 1
-        if slices.advance(self.running, db) is not None:
+        if isinstance(slices.advance(self.running, db), tuple):
             self.running, self.has_finished = None, True
 
 

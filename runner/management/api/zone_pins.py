@@ -4,11 +4,11 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar.zone_cutover import first_offsets
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.management.api.request_kinds import Steps
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.schedule_spec import After
 
 
-def with_zone_offsets(op: Apply, now_ms: int) -> Steps[Apply]:
+def with_zone_offsets(op: Apply, now_ms: int) -> Sliced[Apply]:
     """Return the apply with the offsets of each zone that it needs, yielding between zones."""
     declaring = [spec for spec in op.schedules if spec.once]
     # A dependant has the local time of its chain's first schedule.

@@ -1,10 +1,11 @@
 """Runs the checks of an apply in short steps. A dry run, a first try and a retry all take this path."""
 
 import dataclasses
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+import sqlite3
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -22,7 +23,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup, first_schedules
-from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS
+from fencepost.runner.checkpoint.tables.slices import LONG, SLICE_ROWS, Pause, Sliced, batches
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
@@ -58,7 +59,7 @@ from fencepost.runner.management.deployment.checks.retiming import (
 )
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
 from fencepost.runner.management.deployment.findings import Code, Finding
-from fencepost.runner.management.deployment.large_pruning import PruningSearch, begin_search
+from fencepost.runner.management.deployment.large_pruning import begin_search
 from fencepost.runner.management.deployment.ownership import with_ownership
 from fencepost.runner.management.deployment.proved_renames import with_proved_renames
 from fencepost.runner.management.deployment.report import Report
@@ -72,19 +73,7 @@ SLICE: Final = 50
 T = TypeVar("T")
 
 
-class Query(NamedTuple):
-    """Asks the caller to run a function on the current state, and to send back its result.
-
-    Attributes:
-        is_long: it can stall the event loop, so an owner announces it to the other voters.
-    """
-
-    run: Callable[[State], object]
-    is_long: bool = False
-
-
-ReviewSteps: TypeAlias = Generator[Query | None, Any, T]
-"""A computation that yields a `Query` to read tables, or None to let the event loop run."""
+ReadState: TypeAlias = Callable[[sqlite3.Connection], State]
 
 
 class Check(NamedTuple, Generic[T]):
@@ -141,39 +130,46 @@ _DEFINITION_CHECKS: Final[Sequence[Check[Callable[[Context, ScheduleSpec], Itera
 """These search a calendar, so they see one definition in a step. They must not read tables."""
 
 
-def review_apply(request: ApplyRequest, op: Apply) -> ReviewSteps[Report | OpResult]:
+def review_apply(request: ApplyRequest, op: Apply, read_state: ReadState) -> Sliced[Report | OpResult]:
     """Return the findings of an apply, or the refusal that the state machine would give it.
 
     Raises:
         Problem: the first finding that is a refusal, unless `force` could lift it.
     """
     if op.pruning and not request.is_retry:
-        op = yield from _with_suspects(request, op)
-    is_long = is_long_check(op, request.principal.targets)
-    report: Report | OpResult = yield Query(partial(_check_whole_apply, request, op), is_long)
+        op = yield from _with_suspects(request, op, read_state)
+    db = yield pause_before_check(request, op)
+    report = _check_whole_apply(request, op, read_state(db))
     if isinstance(report, OpResult):
         return report
     op = report.context.op  # only its definitions have the default of `required`
     if report.context.plan.has_unlisted:
         yield from _list_all_pruned(report.context)
-        yield Query(partial(_run_apply_checks, report), is_long_check(op, request.principal.targets))
+        db = yield pause_before_check(request, op)
+        _run_apply_checks(report, read_state(db))
     # In this order, the notes do not age the comparison of calendars.
     report.add((yield from _collect_notes(report.context, request.body)))
-    if refusal := (yield from _check_later_steps(report.context)):
+    if refusal := (yield from _check_later_steps(report.context, read_state)):
         return refusal
     if not request.is_retry:
-        report.add((yield from _check_due_twice(report.context)))
+        report.add((yield from _check_due_twice(report.context, read_state)))
     for start in range(0, len(op.schedules) or 1, SLICE):
         specs = op.schedules[start : start + SLICE]
-        retimings: list[_Retimed | None] = yield Query(partial(_check_slice, report, specs))
+        db = yield
+        retimings = _check_slice(report, specs, read_state(db))
         for spec, retimed in zip(specs, retimings, strict=True):
             _check_definition(report, spec, retimed)
-            yield None
+            yield
     if not request.is_retry:
-        yield from _check_once_edits(report)
-        yield from _weigh_by_work(report)
+        yield from _check_once_edits(report, read_state)
+        yield from _weigh_by_work(report, read_state)
     report.findings.sort(key=_is_gap_after_upstream)
     return report
+
+
+def pause_before_check(request: ApplyRequest, op: Apply) -> Pause:
+    """Return what to yield before a slice that checks the whole apply at once."""
+    return LONG if is_long_check(op, request.principal.targets) else None
 
 
 def _is_gap_after_upstream(finding: Finding) -> bool:
@@ -186,17 +182,15 @@ def _select(checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
     return [function for function in functions if function is not None]
 
 
-def _with_suspects(request: ApplyRequest, op: Apply) -> ReviewSteps[Apply]:
+def _with_suspects(request: ApplyRequest, op: Apply, read_state: ReadState) -> Sliced[Apply]:
     """Set `Pruning.suspects`, if the apply prunes among very many schedules."""
-
-    def begin(state: State) -> PruningSearch | None:
-        return begin_search(state.commit.tables, with_ownership(request, op, state.commit))
-
-    search: PruningSearch | None = yield Query(begin)
+    db = yield
+    search = begin_search(db, with_ownership(request, op, read_state(db).commit))
     if search is None:
         return op
     while not search.scan.is_done:
-        yield Query(lambda state: search.read_slice(state.commit.tables))
+        db = yield
+        search.read_slice(db)
     return replace(search.op, pruning=replace(search.scope, suspects=search.suspects))
 
 
@@ -216,7 +210,7 @@ def _run_apply_checks(report: Report, state: State) -> None:
         report.add(check(context))
 
 
-def _list_all_pruned(context: Context) -> ReviewSteps[None]:
+def _list_all_pruned(context: Context) -> Sliced[None]:
     """Add to the plan the schedules that only later steps prune. The checks and a dry run must know of them all."""
     plan = context.plan
     listed_ids = plan.continued_ids.union(
@@ -224,13 +218,13 @@ def _list_all_pruned(context: Context) -> ReviewSteps[None]:
     )
     for group in pruned_groups(context.op):
         after = ""
-        while rows := (yield Query(partial(_read_summaries, group, after))):
+        while rows := (yield from _read_summaries(group, after)):
             plan.remaining += [row for row in rows if row.schedule_id not in listed_ids]
             after = rows[-1].name
 
 
-def _read_summaries(group: SourceGroup, after: str, state: State) -> list[Summary]:
-    db = state.commit.tables
+def _read_summaries(group: SourceGroup, after: str) -> Sliced[list[Summary]]:
+    db = yield
     return list(schedule_lists.summaries_by_id(db, first_schedules(db, group, SLICE_ROWS, after).values()))
 
 
@@ -266,7 +260,7 @@ def _successors(op: Apply, plan: Deployment) -> dict[str, str | None]:
     return found
 
 
-def _collect_notes(context: Context, body: ApplyBody) -> Generator[None, Any, list[Finding]]:
+def _collect_notes(context: Context, body: ApplyBody) -> Sliced[list[Finding]]:
     commit = context.commit
     anchors_ms = {
         spec.full_name: planning_start(spec, row, commit.head, commit.version).anchor_ms
@@ -278,31 +272,25 @@ def _collect_notes(context: Context, body: ApplyBody) -> Generator[None, Any, li
     return [Finding(Code.DEFINITION_NOTE, facts={"text": text}) for text in notes]
 
 
-def _check_later_steps(context: Context) -> ReviewSteps[OpResult | None]:
+def _check_later_steps(context: Context, read_state: ReadState) -> Sliced[OpResult | None]:
     """Refuse to prune what the caller may not. The state machine would find out only after pruning other schedules."""
-    yield None
     if (patterns := context.request.principal.targets) is None:
         return None
     pruned_ids = [row.schedule_id for row in context.plan.remaining]
     for start in range(0, len(pruned_ids), SLICE):
-        refusal: OpResult | None = yield Query(partial(_check_scope, patterns, pruned_ids[start : start + SLICE]))
-        if refusal:
+        db = yield
+        if refusal := ScopeCheck(read_state(db).commit, patterns).check_removals(pruned_ids[start : start + SLICE]):
             return refusal
-        yield None
     return None
 
 
-def _check_scope(patterns: Sequence[str], pruned_ids: Sequence[str], state: State) -> OpResult | None:
-    return ScopeCheck(state.commit, patterns).check_removals(pruned_ids)
-
-
-def _check_due_twice(context: Context) -> ReviewSteps[list[Finding]]:
+def _check_due_twice(context: Context, read_state: ReadState) -> Sliced[list[Finding]]:
     specs = [spec for spec in context.op.schedules if once_frequency.may_need_search(context, spec)]
-    searches = yield from _read_in_slices(context, specs, once_frequency.read_searches)
+    searches = yield from _read_in_slices(context, read_state, specs, once_frequency.read_searches)
     return (yield from once_frequency.check_due_twice(searches))
 
 
-def _check_once_edits(report: Report) -> ReviewSteps[None]:
+def _check_once_edits(report: Report, read_state: ReadState) -> Sliced[None]:
     """Run the checks of `once` and of omitted periods, which depend on what the others have found about the same schedule."""
     context = report.context
     with_gaps = once_omissions.with_unrecorded_gaps(report.findings, context.commit)
@@ -312,7 +300,7 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
         for spec in context.op.schedules
         if spec.qualified_name in with_gaps or once_edits.may_concern_once(context, spec)
     ]
-    edits = yield from _read_in_slices(context, specs, partial(once_edits.read_edits, with_gaps=with_gaps))
+    edits = yield from _read_in_slices(context, read_state, specs, partial(once_edits.read_edits, with_gaps=with_gaps))
     reported: dict[str, list[Finding]] = {edit.spec.qualified_name: [] for edit in edits}
     findings, report.findings = report.findings, []
     for finding in findings:
@@ -335,32 +323,30 @@ def _check_once_edits(report: Report) -> ReviewSteps[None]:
             own = list(review.findings)
             report.omitted += review.omitted
         report.add(own)
-        yield None
+        yield
 
 
-def _weigh_by_work(report: Report) -> ReviewSteps[None]:
+def _weigh_by_work(report: Report, read_state: ReadState) -> Sliced[None]:
     """Give each repeat and gap its outcome. This comes last, because the other checks look for their original codes."""
-
-    def weigh(indexes: Sequence[int], state: State) -> None:
-        context = dataclasses.replace(report.context, state=state)
+    weighed = [index for index, each in enumerate(report.findings) if each.code in stakes.WEIGHED]
+    for indexes in batches(weighed, SLICE):
+        db = yield
+        context = dataclasses.replace(report.context, state=read_state(db))
         for index in indexes:
             report.findings[index] = stakes.weigh(context, report.findings[index], report.served)
 
-    weighed = [index for index, each in enumerate(report.findings) if each.code in stakes.WEIGHED]
-    for start in range(0, len(weighed), SLICE):
-        yield Query(partial(weigh, weighed[start : start + SLICE]))
-
 
 def _read_in_slices(
-    context: Context, specs: Sequence[ScheduleSpec], read: Callable[[Context, ScheduleSpec], Iterable[T]]
-) -> ReviewSteps[list[T]]:
-    def read_slice(start: int, state: State) -> list[T]:
-        current = dataclasses.replace(context, state=state)
-        return [each for spec in specs[start : start + SLICE] for each in read(current, spec)]
-
+    context: Context,
+    read_state: ReadState,
+    specs: Sequence[ScheduleSpec],
+    read: Callable[[Context, ScheduleSpec], Iterable[T]],
+) -> Sliced[list[T]]:
     found: list[T] = []
-    for start in range(0, len(specs), SLICE):
-        found += yield Query(partial(read_slice, start))
+    for batch in batches(specs, SLICE):
+        db = yield
+        current = dataclasses.replace(context, state=read_state(db))
+        found += [each for spec in batch for each in read(current, spec)]
     return found
 
 

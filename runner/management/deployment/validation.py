@@ -21,7 +21,7 @@ from fencepost.runner.schedule_spec import (
 )
 
 
-def build_operation(body: ApplyBody) -> Generator[None, None, Apply]:
+def build_operation(body: ApplyBody) -> Generator[None, object, Apply]:
     """Convert the definitions to an operation without caller and IDs, yielding between them. Rules become schedules."""
     calendars, specs, endpoints = Calendars(), list[ScheduleSpec](), list[EndpointSpec]()
     for i, calendar in enumerate(body.calendars):

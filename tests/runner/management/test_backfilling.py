@@ -1,20 +1,16 @@
 """Backfill, `clock accept`, concurrent triggers and enabling with catch-up, on the real state machine."""
 
-from functools import partial
 from typing import Any
 
 import pytest
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.schedules import BackfillBody
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
-from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.management.api import backfill
-from fencepost.runner.management.api.request_kinds import Read, Steps
+from fencepost.runner.management.api.request_kinds import Read
 from fencepost.runner.schedule_spec import Missed
-from fencepost.runner.workers.fleet import Fleet
 from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TENANT, Voter, decoded
 
@@ -111,12 +107,9 @@ async def test_an_invalid_backfill_is_rejected_with_or_without_dry_run(
         assert words in decoded(reply)["detail"]
 
 
-def _worked_out(steps: Steps[object]) -> object:
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value
+def _finish(search, db) -> None:
+    while not isinstance(slices.advance(search, db), tuple):
+        pass
 
 
 async def test_a_dry_run_fails_if_the_definition_changes_midway() -> None:
@@ -125,13 +118,13 @@ async def test_a_dry_run_fails_if_the_definition_changes_midway() -> None:
     span = {"first": SPAN["from"], "last": SPAN["to"]}
     rehearsal = backfill.parse(BackfillBody(**NAME, **span, dry_run=True), OPERATOR)
     assert isinstance(rehearsal, Read)
-    verdicts = _worked_out(rehearsal.query(owner.db))
-    assert isinstance(verdicts, Read)
-    commit = partial(Commit.read_only, owner.db, NOW_MS, VERSION)
-    assert verdicts.query(owner.db, commit=commit(), fleet=Fleet(()))
+    context = owner.management.reader(OPERATOR).context
+    assert slices.complete(owner.db, rehearsal.query(owner.db, context))
+    midway = rehearsal.query(owner.db, context)
+    assert slices.advance(midway, None) is None
     await change(owner, "/v1/apply", {"schedules": [HOURLY | {"cron": "30 * * * *"}]}, 2)
     with pytest.raises(Problem, match="schedule changed while"):
-        verdicts.query(owner.db, commit=commit(), fleet=Fleet(()))
+        _finish(midway, owner.db)
 
 
 async def test_backfill_rejects_a_deleted_schedule_and_stops_where_one_was_disabled() -> None:

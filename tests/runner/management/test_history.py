@@ -12,6 +12,7 @@ from tests.support.job_history import MINUTE_MS, JobHistory
 from tests.support.management import TENANT, decoded, insert_row
 from tests.support.payouts import voters
 from tests.support.required import schedule, site_with
+from tests.support.step_meter import yielding_after_each_read
 
 SCOPES = [{}, {"namespace": "demo"}, {"task": "payout"}, {"namespace": "demo", "task": "payout"}]
 
@@ -222,7 +223,7 @@ async def test_a_period_that_keep_has_partly_pruned_is_marked():
 async def count_steps(jobs, scope):
     """Return the buckets, SQLite's steps for the request, and the most of them in one turn of the event loop."""
     owner, longest = jobs.voters()[0], 0
-    with counting(jobs.db) as cost:
+    with counting(jobs.db) as cost, yielding_after_each_read(owner.management):
         request = asyncio.ensure_future(last_minutes(owner, **scope))
         while not request.done():
             before = cost.steps

@@ -2,7 +2,7 @@
 
 import re
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -60,7 +60,7 @@ from fencepost.runner.management.api.permissions import (
     visible_error_of,
     visible_schedule,
 )
-from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.resources.resolutions import resolve_op
 from fencepost.runner.management.api.router import Router
@@ -97,10 +97,14 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     selection = replace(selection_of(query, request.principal), states=states, worker=query.worker)
     selection = replace(selection, prefix=query.prefix or "") if query.one_off else selection
     selection = replace(selection, backfilled=query.backfilled or None, restored=query.restored or None)
-    find = partial(list_matches, query=query, selection=selection, principal=request.principal)
-    if query.action == "rerun":
-        return Read(partial(_with_restore_wait, find=find), needs_commit=True, needs_fleet=True)
-    return Read(find, needs_commit=True)
+
+    def read(db: sqlite3.Connection, context: ReadContext) -> MatchesForm:
+        page = list_matches(
+            db, query=query, selection=selection, principal=request.principal, commit=context.commit(db)
+        )
+        return _with_restore_wait(db, page, context.fleet()) if query.action == "rerun" else page
+
+    return Read(read)
 
 
 def _check_as_of_and_mark(query: MatchesQuery) -> None:
@@ -112,10 +116,7 @@ def _check_as_of_and_mark(query: MatchesQuery) -> None:
     raise bad_request(f"as_of is {query.as_of[:100]!r}; use the value from the first page or try.")
 
 
-def _with_restore_wait(
-    db: sqlite3.Connection, *, find: Callable[..., MatchesForm], commit: Commit, fleet: Fleet
-) -> MatchesForm:
-    page = find(db, commit=commit)
+def _with_restore_wait(db: sqlite3.Connection, page: MatchesForm, fleet: Fleet) -> MatchesForm:
     run_ids = [each.run.run_id for each in page.matches if each.run is not None and each.refusal is None]
     if restore_wait.first_deferred_run(db, run_ids, fleet) is None:
         return page

@@ -15,14 +15,12 @@ from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.checkpoint.tables.unsuccessful import Scope
 from fencepost.runner.checkpoint.tables.unsuccessful_jobs import WINDOW_MS
-from fencepost.runner.management.advice.ports import IsStillRunning
 from fencepost.runner.management.advice.repeat_evidence import down_chain
 from fencepost.runner.management.api import decision_causes
 from fencepost.runner.management.api.decision_forms import Describer
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, parse_before
-from fencepost.runner.management.api.reader import read_in_slices
-from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name
 
@@ -45,7 +43,8 @@ def get_decisions(request: Request, query: DecisionsQuery) -> ParsedRequest:
     principal = request.principal
     namespaces = selection_of(FilterQuery(namespace=query.namespace), principal).namespaces
 
-    def start(db: sqlite3.Connection, is_running: IsStillRunning, commit: Commit) -> object:
+    def start(db: sqlite3.Connection, context: ReadContext) -> object:
+        commit, is_running = context.commit(db), context.owner.is_still_running
         # Work in any state may be resolved as done, and so leave a dependant's occurrence without a record.
         searched = DECISION_STATES if RunState.SKIPPED.value in states else states
         scope, chain = Scope(namespaces, None, searched, commit.now_ms - WINDOW_MS), None
@@ -57,9 +56,9 @@ def get_decisions(request: Request, query: DecisionsQuery) -> ParsedRequest:
             upstream = coverage.upstream_of(db, named)
             scope = scope._replace(schedule_ids=chain if upstream is None else [upstream.schedule_id, *chain])
         search = _Search(scope, states, chain, Describer(principal, is_running, query.brief), commit.version)
-        return read_in_slices(search.fill_page(after, query.limit))
+        return search.fill_page(after, query.limit)
 
-    return Read(start, needs_liveness=True, needs_commit=True)
+    return Read(start)
 
 
 @dataclass(frozen=True, slots=True)

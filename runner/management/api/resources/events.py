@@ -36,7 +36,7 @@ router: Final = Router()
 
 @router.get(LIST_EVENTS)
 def get_events(request: Request, query: EventsQuery) -> ParsedRequest:
-    return Read(
+    return Read.of_tables(
         partial(
             list_events,
             principal=request.principal,

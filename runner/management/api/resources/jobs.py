@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.checkpoint.tables.cursors import DueCursor
 from fencepost.runner.checkpoint.tables.selection import page_of_jobs, page_of_newest_jobs
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.advice.cancelled_work import with_cancelled_work
@@ -48,7 +49,7 @@ from fencepost.runner.management.api.permissions import (
     visible_error,
 )
 from fencepost.runner.management.api.replies import TITLES, not_found
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.same_job import find_same_job
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_reschedule, job_spec
@@ -85,7 +86,7 @@ def post_job(request: Request) -> ParsedRequest:
     if body.call is None or not (base64_args or body.call.base64_args):
         return change
     check = partial(_unless_misread, change=change, spec=spec, base64_args=base64_args)
-    return DeferredChange(lambda _: Read(check, needs_fleet=True), retry=lambda _: change)
+    return DeferredChange(lambda db, context: check(db, fleet=context.fleet()), retry=lambda *_: change)
 
 
 def checked_submission(body: JobBody) -> tuple[ScheduleSpec, int | None]:
@@ -139,8 +140,11 @@ def _invalid_job(error: InvalidDefinition) -> Problem:
 
 @router.get(GET_JOB)
 def get_job(request: Request, query: JobQuery) -> ParsedRequest:
-    find = partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id)
-    return Read(find, needs_diagnosis=True, needs_liveness=True, needs_commit=True)
+    def read(db: sqlite3.Connection, context: ReadContext) -> JobForm:
+        commit, diagnose, is_running = context.commit(db), context.diagnoser(db), context.owner.is_still_running
+        return find_job(db, request.principal, query.namespace, query.id, commit, diagnose, is_running)
+
+    return Read(read)
 
 
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
@@ -164,13 +168,14 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     due = parameters.parse_before(query.after, DueCursor.parse, "after") if is_newest_first else None
     name = None if is_newest_first or query.after is None else "/".join(parameters.split_name(query.after, "after"))
 
-    def read(db: sqlite3.Connection, is_running: IsStillRunning, commit: Commit) -> object:
-        forms = partial(_job_forms, principal=request.principal, is_running=is_running, version=commit.version)
+    def read(db: sqlite3.Connection, context: ReadContext) -> Sliced[Page]:
+        is_running, version = context.owner.is_still_running, context.commit(db).version
+        forms = partial(_job_forms, principal=request.principal, is_running=is_running, version=version)
         if is_newest_first:
             return PageSearch(selection, page_of_newest_jobs, forms).read(db, due, query.limit)
         return PageSearch(selection, page_of_jobs, forms).read(db, name, query.limit)
 
-    return Read(read, needs_liveness=True, needs_commit=True)
+    return Read(read)
 
 
 def find_job(

@@ -2,7 +2,6 @@
 
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
@@ -38,7 +37,7 @@ from fencepost.runner.management.api.parameters import (
 )
 from fencepost.runner.management.api.permissions import live_schedule, may_access
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.request_kinds import OwnerRequest, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import OwnerRequest, Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.blocked import waiting_for_upstream_form
 from fencepost.runner.management.forms.due_times import past_until_ms
@@ -56,17 +55,14 @@ router: Final = Router()
 
 @router.get(LIST_NEXT)
 def get_next(request: Request, query: NextQuery) -> ParsedRequest:
-    return Read(
-        partial(
-            list_next_occurrences,
-            principal=request.principal,
-            full_name=(query.namespace, query.name),
-            after_ms=time_ms(query.after),
-            count=query.count,
-            explain=query.explain,
-        ),
-        needs_diagnosis=True,
-    )
+    principal, name, after_ms = request.principal, (query.namespace, query.name), time_ms(query.after)
+
+    def read(db: sqlite3.Connection, context: ReadContext) -> Page:
+        return list_next_occurrences(
+            db, principal, name, after_ms, query.count, context.diagnoser(db), explain=query.explain
+        )
+
+    return Read(read)
 
 
 @router.get(LIST_UPCOMING)
@@ -78,9 +74,7 @@ def get_upcoming(request: Request, query: UpcomingQuery) -> ParsedRequest:
         last_ms = MAX_TIMESTAMP_MS if until_ms is None else until_ms
         soonest = voter.owner.upcoming(last_ms, query.limit, request.principal.namespaces)
         return Read(
-            partial(list_upcoming, principal=request.principal, schedule_ids=soonest),
-            needs_diagnosis=True,
-            needs_clock=True,
+            lambda db, context: list_upcoming(db, request.principal, soonest, context.now_ms(), context.diagnoser(db))
         )
 
     return OwnerRequest(answer)
@@ -105,8 +99,9 @@ def list_next_occurrences(
     full_name: tuple[str, str],
     after_ms: int | None,
     count: int,
-    explain: bool,  # noqa: FBT001 -- given by name, where the request is read
     diagnose: DiagnoseTarget,
+    *,
+    explain: bool,
 ) -> Page:
     """Return a lazy page of a schedule's next occurrences.
 

@@ -37,6 +37,7 @@ from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice import restored_work
 from fencepost.runner.management.advice.ports import UNSENT
@@ -49,14 +50,12 @@ from fencepost.runner.management.api.parameters import (
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
 from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.reader import read_in_slices
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.lost_work import is_reported_unlaunched, never_launched
 from fencepost.runner.management.forms.runs import unknown_form
-from fencepost.runner.workers.fleet import Fleet
 
 ATTESTING_DOES_NOT: Final = (
     "cancel a permit: the permits stay recorded and are never granted again",
@@ -72,7 +71,7 @@ router: Final = Router()
 
 @router.get(LIST_UNKNOWN)
 def get_unknown(request: Request, query: UnknownQuery) -> ParsedRequest:
-    return Read(
+    return Read.of_tables(
         partial(
             list_attestable,
             principal=request.principal,
@@ -108,10 +107,10 @@ def post_attest_host(request: Request) -> ParsedRequest:
 
 @router.get(GET_RESTORED)
 def get_restored(request: Request, _: NoQuery) -> ParsedRequest:
-    def read(_: sqlite3.Connection, *, commit: Commit, fleet: Fleet) -> object:
-        return read_in_slices(restored_work.scan_details(request.principal, commit.now_ms, fleet))
+    def read(db: sqlite3.Connection, context: ReadContext) -> object:
+        return restored_work.scan_details(request.principal, context.commit(db).now_ms, context.fleet())
 
-    return Read(read, needs_commit=True, needs_fleet=True)
+    return Read(read)
 
 
 @router.post(ATTEST_RESTORED)
@@ -141,7 +140,7 @@ def list_attestable(
     after: attestable.Cursor,
     limit: int,
     host: str | None = None,
-) -> object:
+) -> Sliced[Page]:
     """Return a page of attestable attempts, or a `Read` of it, optionally of one worker, incarnation or host."""
     if worker is not None:
         after = max(after, (worker, incarnation or "", "", 0))
@@ -167,7 +166,7 @@ def list_attestable(
         else:
             found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
     cursor = _format_cursor(attempts[-1]) if len(attempts) == limit else None
-    return count_queues(principal, found, lambda forms: Page(forms, cursor))
+    return Page((yield from count_queues(principal, found)), cursor)
 
 
 def _format_cursor(attempt: Attempt) -> str:

@@ -20,7 +20,7 @@ from fencepost.models.resolutions import (
     ResolveRangeBody,
 )
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
-from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.advice.dependant_backfills import backfills_after_run, response_fields
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api import resolve_period, resolve_range
@@ -32,8 +32,7 @@ from fencepost.runner.management.api.request_kinds import (
     DeferredChange,
     OwnerRequest,
     ParsedRequest,
-    Read,
-    after_yield,
+    ReadContext,
 )
 from fencepost.runner.management.api.router import Router
 
@@ -55,14 +54,12 @@ def post_resolve(request: Request) -> ParsedRequest:
     body = body_without_query(request, ResolveBody)
     _require_reason(request)
     op = resolve_op(request.principal, body.run_id, body.outcome, is_bulk=False)
-    read = Read(partial(_resolve_with_commands, op=op), needs_commit=True)
-    return DeferredChange(lambda _: read, retry=lambda _: after_yield(read))
 
+    def prepare(db: sqlite3.Connection, context: ReadContext, _stored: OpResult | None = None) -> Change:
+        fields = response_fields(backfills_after_run(context.commit(db), op))
+        return Change(lambda operation, _: replace(op, operation=operation), fields)
 
-def _resolve_with_commands(_db: sqlite3.Connection, op: Resolve, commit: Commit) -> Change:
-    return Change(
-        lambda operation, _: replace(op, operation=operation), response_fields(backfills_after_run(commit, op))
-    )
+    return DeferredChange(prepare, retry=prepare)
 
 
 @router.post(RESOLVE_BATCH)

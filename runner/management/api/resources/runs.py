@@ -46,11 +46,12 @@ from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.coverage import is_from_backup
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
-from fencepost.runner.checkpoint.tables.history import Bucket, HistoryCount, Statement
+from fencepost.runner.checkpoint.tables.history import Bucket, HistoryCount
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.run_lists import page_of_history, page_of_outstanding
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.time_jumps import present_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -92,8 +93,7 @@ from fencepost.runner.management.api.request_kinds import (
     Page,
     ParsedRequest,
     Read,
-    Steps,
-    after_yield,
+    ReadContext,
 )
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
@@ -124,9 +124,7 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
             limit=query.limit,
             without=() if without is None else [parameters.split_name(each, "not") for each in without.split(",")],
             selection=dataclasses.replace(selection_of(query, request.principal), worker=query.worker),
-        ),
-        needs_liveness=True,
-        needs_commit=True,
+        )
     )
 
 
@@ -135,14 +133,14 @@ def get_run(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request for one run's details: by ID, unique ID suffix, or NAMESPACE/NAME for a schedule's latest run."""
     principal = request.principal
 
-    def resolve(_: sqlite3.Connection, is_running: IsStillRunning) -> Read:
-        def show(db: sqlite3.Connection, run_id: str, diagnose: DiagnoseTarget, version: int) -> object:
-            form = show_run(db, principal, run_id, diagnose, version, is_running)
-            return count_queues(principal, [form], lambda forms: forms[0])
+    def show(db: sqlite3.Connection, context: ReadContext) -> Sliced[ShowForm]:
+        db, run_id = yield from resolve_run(db, principal, request.params["id"])
+        version, is_running = context.commit(db).version, context.owner.is_still_running
+        form = show_run(db, principal, run_id, context.diagnoser(db), version, is_running)
+        (counted,) = yield from count_queues(principal, [form])
+        return counted
 
-        return resolve_run(request.params["id"], principal, show)
-
-    return Read(resolve, needs_liveness=True)
+    return Read(show)
 
 
 @router.get(READ_OUTPUT)
@@ -157,7 +155,7 @@ def get_output(request: Request, query: OutputQuery) -> ParsedRequest:
 @router.get(COUNT_HISTORY)
 def get_history(request: Request, query: HistoryQuery) -> ParsedRequest:
     namespaces = selection_of(FilterQuery(namespace=query.namespace), request.principal).namespaces
-    return Read(partial(count_history, query=query, namespaces=namespaces, until_ms=time_ms(query.until)))
+    return Read.of_tables(partial(count_history, query=query, namespaces=namespaces, until_ms=time_ms(query.until)))
 
 
 @router.post(RERUN, precondition=require_visible_and_reported)
@@ -175,21 +173,14 @@ def post_rerun(request: Request) -> ParsedRequest:
         current=body.current or UNSET,
         mark=requested_mark(body.mark),
     )
-    query = partial(_rerun_with_warnings, op=op, principal=request.principal)
-    read = Read(query, needs_commit=True, needs_diagnosis=True)
-    again = dataclasses.replace(read, query=partial(read.query, is_retry=True))
-    return DeferredChange(lambda _: read, retry=lambda _: after_yield(again))
+    prepare = partial(_rerun_with_warnings, op=op, principal=request.principal)
+    return DeferredChange(prepare, retry=lambda db, context, _: prepare(db, context, is_retry=True))
 
 
 def _rerun_with_warnings(
-    _db: sqlite3.Connection,
-    op: Rerun,
-    principal: Principal,
-    commit: Commit,
-    diagnose: DiagnoseTarget,
-    *,
-    is_retry: bool = False,
+    db: sqlite3.Connection, context: ReadContext, op: Rerun, principal: Principal, *, is_retry: bool = False
 ) -> Change:
+    commit = context.commit(db)
     advice = None if is_retry else explain_repeat_of_manual_run(commit, op)
     if advice is not None and scope_refusal(commit, principal, op) is None:
         raise refusal_problem("repeats_manual_run", {"run_id": op.run_id}, advice)
@@ -198,7 +189,7 @@ def _rerun_with_warnings(
         lambda operation, _: replace(op, operation=operation),
         review_refusal=lambda _db, refusal, _fleet: with_retry_time(refusal, retry_at),
     )
-    warnings = rerun_warnings(commit, op, diagnose)
+    warnings = rerun_warnings(commit, op, context.diagnoser(db))
     sentences = warnings.sentences()
     if not op.mark:
         sentences += unmarked_rerun_warnings(commit, op.run_id, is_retry=is_retry)
@@ -212,16 +203,15 @@ def _filter_id(db: sqlite3.Connection, principal: Principal, full_name: tuple[st
 
 def list_runs(
     db: sqlite3.Connection,
+    context: ReadContext,
     principal: Principal,
     full_name: tuple[str, str] | None,
     state: RunState | None,
     before: RunCursor | None,
     limit: int,
     selection: Selection,
-    is_running: IsStillRunning,
-    commit: Commit,
     without: Sequence[tuple[str, str]] = (),
-) -> Page | Steps[Read]:
+) -> Sliced[Page]:
     """Return runs and skip ranges, newest first, or outstanding ones oldest first.
 
     Args:
@@ -245,9 +235,8 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
-    forms = partial(
-        _history_forms, principal=principal, selection=selection, is_running=is_running, version=commit.version
-    )
+    is_running, version = context.owner.is_still_running, context.commit(db).version
+    forms = partial(_history_forms, principal=principal, selection=selection, is_running=is_running, version=version)
     if selection.outstanding:
         return PageSearch(selection, page_of_outstanding, forms).read(db, before, limit)
     search = PageSearch(selection, page_of_history, forms, must_fill=not selection.needs_run)
@@ -280,26 +269,15 @@ def _history_forms(
 
 def count_history(
     db: sqlite3.Connection, query: HistoryQuery, namespaces: Collection[str] | None, until_ms: int | None
-) -> Read:
-    """Count occurrences per state in equal time buckets. The last bucket contains `until_ms`, by default now.
-
-    Each statement is a read of its own, so that the voter starts jobs in between.
-    """
+) -> Sliced[list[SpanForm]]:
+    """Count occurrences per state in equal time buckets. The last bucket contains `until_ms`, by default now."""
     span_ms = query.span_s * 1_000
     now_ms = queries.head(db).now_ms
     last_ms = now_ms if until_ms is None else until_ms
     first_ms = max(0, last_ms // span_ms - query.limit + 1) * span_ms
     count = HistoryCount(first_ms, span_ms, query.limit, namespaces, query.task)
-    statements = count.by_failure(now_ms) if query.by_failure else count.by_due_time()
-
-    def execute(db: sqlite3.Connection, statement: Statement) -> list[SpanForm] | Steps[Read]:
-        try:
-            following = statements.send(db.execute(*statement).fetchall())
-        except StopIteration as end:
-            return [_span_form(first_ms + n * span_ms, bucket, query) for n, bucket in enumerate(end.value)]
-        return after_yield(Read(partial(execute, statement=following)))
-
-    return Read(partial(execute, statement=next(statements)))
+    buckets = yield from (count.by_failure(now_ms) if query.by_failure else count.by_due_time())
+    return [_span_form(first_ms + n * span_ms, bucket, query) for n, bucket in enumerate(buckets)]
 
 
 def _span_form(at_ms: int, bucket: Bucket, query: HistoryQuery) -> SpanForm:

@@ -33,9 +33,8 @@ from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import NAME
-from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import parameters, trigger
-from fencepost.runner.management.api.apply import prepare, prepare_retry
+from fencepost.runner.management.api.apply import prepare, prepare_retry, preview
 from fencepost.runner.management.api.apply_request import check_options, check_request
 from fencepost.runner.management.api.parameters import (
     bad_request,
@@ -44,9 +43,8 @@ from fencepost.runner.management.api.parameters import (
     namespaced_body,
 )
 from fencepost.runner.management.api.permissions import live_schedule, may_access, protect_global_rules
-from fencepost.runner.management.api.reader import read_in_slices
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.schedule_list import ScheduleList, scan_counts
 from fencepost.runner.management.definitions.spelling import decode_apply
@@ -66,25 +64,23 @@ router: Final = Router()
 def get_schedules(request: Request, query: SchedulesQuery) -> ParsedRequest:
     named, after = name_parts(query.schedule), name_parts(query.after) or ("", "")
 
-    def read(db: sqlite3.Connection, diagnose: DiagnoseTarget, now_ms: int) -> object:
+    def read(db: sqlite3.Connection, context: ReadContext) -> object:
+        diagnose, now_ms = context.diagnoser(db), context.now_ms()
         listing = ScheduleList(request.principal, query.match or "", query.only, query.recent, diagnose, now_ms)
-        return read_in_slices(listing.scan_page(after, query.limit)) if named is None else listing.named(db, named)
+        return listing.scan_page(after, query.limit) if named is None else listing.named(db, named)
 
-    return Read(read, needs_diagnosis=True, needs_clock=True)
+    return Read(read)
 
 
 @router.get(COUNT_SCHEDULES)
 def get_count(request: Request, query: CountQuery) -> ParsedRequest:
-    def read(_: sqlite3.Connection, now_ms: int) -> object:
-        return read_in_slices(scan_counts(request.principal, query.match or "", now_ms))
-
-    return Read(read, needs_clock=True)
+    return Read(lambda _, context: scan_counts(request.principal, query.match or "", context.now_ms()))
 
 
 @router.get(GET_DEFINITION)
 def get_definition(request: Request, _: NoQuery) -> ParsedRequest:
     name = request.params["namespace"], request.params["name"]
-    return Read(partial(export_definition, principal=request.principal, full_name=name))
+    return Read.of_tables(partial(export_definition, principal=request.principal, full_name=name))
 
 
 @router.get(LIST_DEFINITIONS)
@@ -93,7 +89,7 @@ def get_definitions(request: Request, query: DefinitionsQuery) -> ParsedRequest:
     after = name_parts(query.after) or ("", "")
     names = sorted(each for each in wanted if each > after)
     limit = min(query.limit, NAMES_PER_PAGE)
-    return Read(partial(list_definitions, principal=request.principal, names=names, limit=limit))
+    return Read.of_tables(partial(list_definitions, principal=request.principal, names=names, limit=limit))
 
 
 def _parse_listed_name(text: str) -> tuple[str, str]:
@@ -111,19 +107,23 @@ def post_apply(request: Request) -> ParsedRequest:
     body = parameters.decode_body(request, ApplyBody, decode_apply)
     check_options(options, body, request.principal)
     check_request(body, request.principal, may_be_empty=options.namespaces is not None)
-    query = partial(prepare, body=body, principal=request.principal, options=options)
-    retry = partial(prepare_retry, body, request.principal, options)
+    principal = request.principal
+    if options.dry_run:
+        return Read(lambda _, context: preview(context, body, principal, options))
     namespaces = frozenset(name.partition("/")[0] for name in body.definition_names).union(named_namespaces(options))
-    footprint = partial(read_footprint, body=body, options=options)
-    change = DeferredChange(query, retry=retry, locked_namespaces=namespaces, footprint=footprint)
-    return Read(query) if options.dry_run else change
+    return DeferredChange(
+        lambda _, context: prepare(context, body, principal, options),
+        retry=lambda _, context, stored: prepare_retry(context, body, principal, options, stored),
+        locked_namespaces=namespaces,
+        footprint=partial(read_footprint, body=body, options=options),
+    )
 
 
 @router.post(TRIGGER_SCHEDULE, preview=TriggerPreview)
 def post_trigger(request: Request) -> ParsedRequest:
     body = namespaced_body(request, ManualBody)
     if body.dry_run:
-        return Read(partial(trigger.preview, body=body, principal=request.principal), needs_commit=True)
+        return Read(lambda db, context: trigger.preview(db, body, request.principal, context.commit(db)))
     if body.force and parameters.BECAUSE not in request.query:
         raise bad_request("because is missing; a forced run records why, so give the reason as ?because=TEXT.")
     return trigger.parse(body, request.principal)

@@ -10,9 +10,10 @@ from fencepost.models.queries import LIST_TASKS, TasksQuery
 from fencepost.models.tasks import TaskFailure, TaskForm
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries, retrying, task_counts
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, visible_error, visible_error_of
-from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, Steps, after_yield
+from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 
 router: Final = Router()
@@ -20,23 +21,27 @@ router: Final = Router()
 
 @router.get(LIST_TASKS)
 def get_tasks(request: Request, query: TasksQuery) -> ParsedRequest:
-    """Examine up to `limit` tasks, each in a read of its own, so that the voter's other work continues."""
-    principal, rows = request.principal, list[TaskForm]()
+    """Examine up to `limit` tasks, each in a slice of its own."""
+    principal = request.principal
     namespaces = principal.namespaces
     if query.namespace is not None:
         namespaces = frozenset([query.namespace] if may_access(principal, query.namespace) else [])
 
-    def read_next(db: sqlite3.Connection, now_ms: int, after: str, remaining: int) -> Page | Steps[Read]:
-        task = task_counts.next_task(db, after, namespaces)
-        if task is None or not remaining:
-            return Page(rows, task and after)
-        form = _task_form(db, principal, task, now_ms - now_ms % 60_000 - task_counts.HOURS * task_counts.HOUR_MS)
-        others = (form.succeeded, form.waiting, form.running, form.resolved)
-        if form.unsuccessful or any(each.count for each in others if each):
-            rows.append(form)
-        return after_yield(Read(partial(read_next, now_ms=now_ms, after=task, remaining=remaining - 1)))
+    def read(db: sqlite3.Connection, context: ReadContext) -> Sliced[Page]:
+        now_ms = context.now_ms()
+        since_ms = now_ms - now_ms % 60_000 - task_counts.HOURS * task_counts.HOUR_MS
+        rows: list[TaskForm] = []
+        after, remaining = query.after or "", query.limit
+        while (task := task_counts.next_task(db, after, namespaces)) is not None and remaining:
+            form = _task_form(db, principal, task, since_ms)
+            others = (form.succeeded, form.waiting, form.running, form.resolved)
+            if form.unsuccessful or any(each.count for each in others if each):
+                rows.append(form)
+            after, remaining = task, remaining - 1
+            db = yield
+        return Page(rows, task and after)
 
-    return Read(partial(read_next, after=query.after or "", remaining=query.limit), needs_clock=True)
+    return Read(read)
 
 
 def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms: int) -> TaskForm:

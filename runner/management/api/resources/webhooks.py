@@ -42,7 +42,7 @@ def get_endpoints(request: Request, query: NamesQuery) -> ParsedRequest:
 
 @router.get(LIST_DELIVERIES)
 def get_deliveries(request: Request, query: DeliveriesQuery) -> ParsedRequest:
-    return Read(
+    return Read.of_tables(
         partial(
             deliveries.list_deliveries,
             principal=request.principal,
@@ -71,8 +71,10 @@ def post_redeliver(request: Request) -> ParsedRequest:
     )
     if body.dry_run:
         return Read(partial(deliveries.preview, request=redelivery, principal=request.principal))
-    query = partial(deliveries.prepare, request=redelivery, principal=request.principal)
-    return DeferredChange(query, retry=lambda _: deliveries.prepare_retry(redelivery, request.principal))
+    return DeferredChange(
+        lambda db, _: deliveries.prepare(db, redelivery, request.principal),
+        retry=lambda *_: deliveries.prepare_retry(redelivery, request.principal),
+    )
 
 
 @router.get(LIST_RULES)
@@ -82,7 +84,7 @@ def get_notify(request: Request, query: NamesQuery) -> ParsedRequest:
 
 def _read_page(list_rows: Callable[..., Page], request: Request, query: NamesQuery) -> Read:
     after = name_parts(query.after) or ("", "")
-    return Read(partial(list_rows, principal=request.principal, after=after, limit=query.limit))
+    return Read.of_tables(partial(list_rows, principal=request.principal, after=after, limit=query.limit))
 
 
 def list_endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:

@@ -40,15 +40,15 @@ class Searches:
     def __init__(self) -> None:
         self.count = 0
 
-    def next_occurrence(self, timing: Timing, after_ms: int) -> Generator[None, None, Occurrence | None]:
+    def next_occurrence(self, timing: Timing, after_ms: int) -> Generator[None, object, Occurrence | None]:
         yield from self._pace()
         return next_occurrence(timing, after_ms)
 
-    def next_run(self, timing: Timing, after_ms: int) -> Generator[None, None, Occurrence | None]:
+    def next_run(self, timing: Timing, after_ms: int) -> Generator[None, object, Occurrence | None]:
         yield from self._pace()
         return next_run(timing, after_ms)
 
-    def _pace(self) -> Generator[None, None, None]:
+    def _pace(self) -> Generator[None, object, None]:
         self.count += 1
         if self.count % SEARCHES_PER_STEP == 0:
             yield
@@ -61,7 +61,7 @@ class UpcomingRuns:
         self.searches = Searches()
         self._next_runs: list[tuple[Timing, int | None]] = [(each, None) for each in split_triggers(timing)]
 
-    def next_after(self, after_ms: int) -> Generator[None, None, int | None]:
+    def next_after(self, after_ms: int) -> Generator[None, object, int | None]:
         """Return the time of the first run after this one; None if there is none."""
         next_runs: list[tuple[Timing, int]] = []
         for timing, at_ms in self._next_runs:
@@ -80,7 +80,7 @@ def split_triggers(timing: Timing) -> list[Timing]:
     return [replace(timing, trigger=each) for each in dict.fromkeys(timing.trigger.triggers)]
 
 
-def walk_coming_year(timing: Timing, from_ms: int) -> Generator[None, None, ComingYear]:
+def walk_coming_year(timing: Timing, from_ms: int) -> Generator[None, object, ComingYear]:
     """Return the dates of the month that contains `from_ms`, and of the following year."""
     first = following = local_date(from_ms, timing).replace(day=1)
     for _ in range(MONTHS):
@@ -94,7 +94,7 @@ def walk_coming_year(timing: Timing, from_ms: int) -> Generator[None, None, Comi
 
 def _walk_trigger(
     timing: Timing, after_ms: int, from_ms: int, year: ComingYear, searches: Searches
-) -> Generator[None, None, None]:
+) -> Generator[None, object, None]:
     """Add a trigger's dates to `year`. A date takes at most two searches, however many occurrences it has."""
     while found := (yield from searches.next_occurrence(timing, after_ms)):
         after_ms = found.at_ms

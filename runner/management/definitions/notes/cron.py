@@ -30,7 +30,7 @@ class _Field(NamedTuple):
     size: int | None
 
 
-def find_mistakes(timing: Timing, from_ms: int) -> Generator[None, None, list[str]]:
+def find_mistakes(timing: Timing, from_ms: int) -> Generator[None, object, list[str]]:
     """Return the notes on each cron expression of a schedule, yielding between short steps."""
     notes: list[str] = []
     for cron in (each.trigger.expression for each in split_triggers(timing) if isinstance(each.trigger, Cron)):

@@ -29,7 +29,7 @@ _MAX_DATES: Final = 5 * MONTHS
 _MIN_INTERVAL_S: Final = 6 * DAY_S
 
 
-def find_excluded_dates(spec: ScheduleSpec, timing: Timing, from_ms: int) -> Generator[None, None, list[str]]:
+def find_excluded_dates(spec: ScheduleSpec, timing: Timing, from_ms: int) -> Generator[None, object, list[str]]:
     """Return the note, if any. It names dates for a payment or required work, and months for other monthly work."""
     if timing.exclusions == NO_EXCLUSIONS or spec.shift:
         return []

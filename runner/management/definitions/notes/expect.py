@@ -25,7 +25,7 @@ _ADVICE: Final = "so it will be overdue although no run failed; raise expect, or
 
 def find_short_expects(
     specs: Sequence[ScheduleSpec], timings: Mapping[FullName, Timing], now_ms: int
-) -> Generator[None, None, list[tuple[ScheduleSpec, str]]]:
+) -> Generator[None, object, list[tuple[ScheduleSpec, str]]]:
     """Return each schedule whose `expect` is too short, with its note, yielding between short steps."""
     alike: dict[tuple[Timing, int], list[ScheduleSpec]] = {}
     for spec in specs:
@@ -71,7 +71,9 @@ def _has_only_short_gaps(timing: Timing, expect_ms: int) -> bool:
     return longest_min * 60_000 <= expect_ms
 
 
-def _describe_long_wait(timing: Timing, expect_ms: int, now_ms: int, budget: int) -> Generator[None, None, str | None]:
+def _describe_long_wait(
+    timing: Timing, expect_ms: int, now_ms: int, budget: int
+) -> Generator[None, object, str | None]:
     """Describe the first wait that is longer than `expect`. One that takes more than `budget` searches is not found."""
     runs = UpcomingRuns(timing)
     first_ms = yield from runs.next_after(now_ms)

@@ -12,7 +12,7 @@ from fencepost.runner.schedule_spec import Every, counts_from_apply
 _YEAR_S: Final = 366 * DAY_S
 
 
-def find_start_without_origin(timing: Timing) -> Generator[None, None, list[str]]:
+def find_start_without_origin(timing: Timing) -> Generator[None, object, list[str]]:
     """Return the note if no trigger has `start` as one of its times, yielding before the search of each."""
     if timing.start_ms is None or not counts_from_apply(timing.trigger):
         return []
@@ -28,7 +28,7 @@ def find_start_without_origin(timing: Timing) -> Generator[None, None, list[str]
     return [note]
 
 
-def find_changing_date(timing: Timing, from_ms: int) -> Generator[None, None, list[str]]:
+def find_changing_date(timing: Timing, from_ms: int) -> Generator[None, object, list[str]]:
     """Return the note on an interval of whole days whose time crosses midnight when the clocks change."""
     for each in split_triggers(timing):
         if not isinstance(each.trigger, Every) or each.trigger.interval_s % DAY_S:

@@ -21,7 +21,7 @@ from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 _UNUSED_CALENDAR: Final = 'no schedule excludes it, so jobs run on its dates; add "calendar:NAME" to their exclude'
 
 
-def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Generator[None, None, list[str]]:
+def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Generator[None, object, list[str]]:
     """Return the notes that one definition suffices for, without its name, yielding between short steps."""
     notes = [
         *policies.describe_killed_exit_codes(spec),
@@ -38,7 +38,7 @@ def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Genera
 
 def collect_notes(
     specs: Sequence[ScheduleSpec], anchors_ms: Mapping[FullName, int], now_ms: int, calendars: Iterable[str] = ()
-) -> Generator[None, None, list[str]]:
+) -> Generator[None, object, list[str]]:
     """Return the notes on these definitions, yielding between short steps. Schedules with the same note share a line.
 
     Args:

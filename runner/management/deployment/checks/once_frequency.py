@@ -57,7 +57,7 @@ def _was_accepted(context: Context, member: Member, calendar: Calendar) -> bool:
     return stored_timing(context, row) == replace(calendar.timing, defined_ms=None)
 
 
-def check_due_twice(searches: Sequence[Search]) -> Generator[None, None, list[Finding]]:
+def check_due_twice(searches: Sequence[Search]) -> Generator[None, object, list[Finding]]:
     """Return the first refusal, if any, yielding between short steps. Equal calendars are searched once."""
     searched: set[tuple[Timing, Per]] = set()
     for member, calendar in searches:
