@@ -6,11 +6,14 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple, Self
 
+from msgspec import UNSET, structs
+
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.models.jobs import BASE64_NOT_DECODED
 from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE
 from fencepost.runner.checkpoint.ops import schedule_ops
+from fencepost.runner.ids import format_timestamp
 
 UNSAFE_EDIT: Final = "unsafe_edit"
 _MAX_REPEATED: Final = 5
@@ -248,6 +251,27 @@ RULES: Final[Mapping[Code, Rule]] = {
 }
 
 
+class Times(NamedTuple):
+    """The times of a repeat or a gap, for the checks that follow. Its `Caution` has them as text, and explains them."""
+
+    old_ms: int
+    new_ms: int
+    start_ms: int | None
+    missed_ms: tuple[int, ...] = ()
+    last_skipped_ms: int | None = None
+
+    def add_to(self, caution: Caution) -> Caution:
+        return structs.replace(
+            caution,
+            old_time=format_timestamp(self.old_ms),
+            new_time=format_timestamp(self.new_ms),
+            start=None if self.start_ms is None else format_timestamp(self.start_ms),
+            first_missed=format_timestamp(self.missed_ms[0]) if self.missed_ms else None,
+            last_missed=format_timestamp(self.missed_ms[-1]) if self.missed_ms else None,
+            last_skipped=UNSET if self.last_skipped_ms is None else format_timestamp(self.last_skipped_ms),
+        )
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One result of a check.
@@ -258,6 +282,7 @@ class Finding:
         action: the command that makes up for it. It is worded last, because the apply outdates any earlier mark.
         caution: its form in the `cautions` of a response, which a finding of that level must have.
         recorded: its form in the operation, if the state machine is to store it with the result.
+        times: those of a repeat or a gap that a comparison of calendars has found.
         drops_required_run: it is a gap in required work, and the new calendar has no past time to record for it.
     """
 
@@ -267,6 +292,7 @@ class Finding:
     action: ActionForm | None = None
     caution: Caution | None = None
     recorded: schedule_ops.Finding | None = None
+    times: Times | None = None
     drops_required_run: bool = False
 
     @classmethod
@@ -278,6 +304,19 @@ class Finding:
     def to_record(cls, recorded: schedule_ops.Finding) -> Self:
         """Return the finding for a caution that the state machine stores, if it still holds at the commit."""
         return replace(cls.of_caution(recorded.caution), recorded=recorded)
+
+    def with_caution(self, caution: Caution) -> Self:
+        recorded = self.recorded and structs.replace(self.recorded, caution=caution)
+        return replace(self, caution=caution, recorded=recorded)
+
+    def with_times(self, times: Times) -> Self:
+        assert self.caution is not None, "only a caution has times"
+        return replace(self.with_caution(times.add_to(self.caution)), times=times)
+
+    def recording(self, from_ms: int, until_ms: int | None) -> Self:
+        """Have the state machine store the caution, if the apply commits between these times."""
+        assert self.caution is not None, "only a caution is stored"
+        return replace(self, recorded=schedule_ops.Finding(self.caution, from_ms, until_ms))
 
     @property
     def rule(self) -> Rule:

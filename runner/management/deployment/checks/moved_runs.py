@@ -13,7 +13,7 @@ from fencepost.runner.calendar.retiming import History, Repeat, compare_calendar
 from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.tables import coverage, predecessors, queries
-from fencepost.runner.management.deployment.checks.retiming import Retiming, caution_of, find_repeat
+from fencepost.runner.management.deployment.checks.retiming import Retiming, find_repeat, finding_of
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Finding
 
@@ -64,4 +64,4 @@ def check_moved_run(context: Context, retiming: Retiming, ran_ms: int | None) ->
     except BadExpression:  # as above
         return
     if isinstance(found, Repeat) and found.at_ms < found.start_ms:
-        yield Finding.of_caution(caution_of(retiming.spec, found))
+        yield finding_of(retiming.spec, found)

@@ -9,7 +9,6 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.models.definitions import Caution
 from fencepost.models.once import Once
 from fencepost.models.periods import period_label
 from fencepost.runner.calendar import BadExpression, next_run
@@ -17,15 +16,14 @@ from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.omitted_periods import is_whole_period, span_of
 from fencepost.runner.calendar.periods import times_within, unbounded
 from fencepost.runner.calendar.retiming import start_after
-from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
-from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.states.once import PeriodRecord
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import Dates, period_dates
 from fencepost.runner.management.deployment.checks.once_edits import Former, OnceEdit
 from fencepost.runner.management.deployment.checks.retiming import with_end_of_pause
-from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.checks.surplus import finding_of_repeat
+from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms.due_times import without_skips
 from fencepost.runner.planning.moves import upcoming
 from fencepost.runner.schedule_spec import After
@@ -73,24 +71,22 @@ def _with_awaited_period(edit: OnceEdit, finding: Finding, days: Sequence[date])
         return finding
     if edit.verdict_on(days[0]) not in {"waiting", "covered"} and not _waits_for_business_day(edit, once, days[0]):
         return finding
-    caution = replace(finding.caution, dates=_format_period(once, days[0]))
-    recorded = finding.recorded and replace(finding.recorded, caution=caution)
-    return dataclasses.replace(finding, caution=caution, recorded=recorded)
+    return finding.with_caution(replace(finding.caution, dates=_format_period(once, days[0])))
 
 
 def review_free_period(edit: OnceEdit, finding: Finding) -> Finding:
     """Offer a plain backfill for a skipped repeat that has a free period of its own, as `is_guarded_by_once` will."""
-    caution, once = finding.caution, edit.spec.once
-    if finding.code not in _REPEATS or caution is None or not caution.skipped or caution.start != caution.new_time:
+    caution, times, once = finding.caution, finding.times, edit.spec.once
+    if finding.code not in _REPEATS or caution is None or times is None:
+        return finding
+    if not caution.skipped or times.start_ms != times.new_ms:
         return finding
     former, new = edit.formers[0], edit.calendar.timing
     if not once or former.row.spec.once != once or not is_whole_period(once.per, former.timing, new):
         return finding
-    if edit.has_dependants or edit.holding(once, day_of(new, _parse(caution.new_time))).blocks():
+    if edit.has_dependants or edit.holding(once, day_of(new, times.new_ms)).blocks():
         return finding
-    caution = replace(caution, first_missed=caution.new_time)
-    recorded = finding.recorded and replace(finding.recorded, caution=caution)
-    return dataclasses.replace(finding, caution=caution, recorded=recorded)
+    return finding.with_caution(replace(caution, first_missed=caution.new_time))
 
 
 def _waits_for_business_day(edit: OnceEdit, once: Once, day: date) -> bool:
@@ -138,61 +134,55 @@ def check_inherited_period(edit: OnceEdit, reported: Sequence[Finding]) -> Itera
 
 def review_freed_gap(edit: OnceEdit, finding: Finding) -> Finding:
     """Keep the advice for a gap from repeating a run that only the former `once` links to that period."""
-    caution, recorded = finding.caution, finding.recorded
-    if finding.code is not Code.SKIPPED_PERIOD or caution is None or recorded is None:
+    times, recorded = finding.times, finding.recorded
+    if finding.code is not Code.SKIPPED_PERIOD or times is None or recorded is None:
         return finding
     former, new = edit.formers[0], edit.calendar.timing
-    day = day_of(former.timing, _parse(caution.old_time))
-    at_ms = _parse(caution.first_missed) if caution.first_missed else span_of(Dates(day, day), new).start_ms
+    day = day_of(former.timing, times.old_ms)
+    at_ms = times.missed_ms[0] if times.missed_ms else span_of(Dates(day, day), new).start_ms
     once = next((each for each in former.onces if _freed_holder(edit, former, each, at_ms)), None)
     if once is None:
         return finding
     work = work_of_occurrence(replace(edit.spec, once=once), day)
     is_done = edit.holding(once, day).judge(work).verdict == "settled"
     # A manual run has started no dependants, so their work is still left out.
-    if is_done and not edit.has_dependants and _is_only_gap(edit, caution, once, day):
+    if is_done and not edit.has_dependants and _is_only_gap(edit, times, once, day):
         recorded = replace(recorded, left_out_ms=None, required_times=UNSET, is_silent=True)
         return Finding(Code.PERIOD_DONE, finding.schedule, {"dates": _format_period(once, day)}, recorded=recorded)
-    if caution.first_missed is None:
+    if not times.missed_ms:
         return finding
-    return Finding.to_record(replace(recorded, caution=replace(caution, needs_force=True), left_out_ms=None))
+    forced = replace(recorded, caution=replace(recorded.caution, needs_force=True), left_out_ms=None)
+    return dataclasses.replace(Finding.to_record(forced), times=times)
 
 
-def _is_only_gap(edit: OnceEdit, gap: Caution, once: Once, day: date) -> bool:
+def _is_only_gap(edit: OnceEdit, gap: Times, once: Once, day: date) -> bool:
     """Return whether a gap leaves out nothing but one period: the new calendar resumes when the old one would."""
     old, new = edit.formers[0].timing, edit.calendar.timing
     period = period_dates(once.per, day)
-    if not all(period.includes(day_of(new, _parse(each))) for each in (gap.first_missed, gap.last_missed) if each):
+    if not all(period.includes(day_of(new, each)) for each in gap.missed_ms):
         return False
-    following = next_run(old, _parse(gap.old_time))
-    resumed = period_dates(once.per, day_of(new, _parse(gap.new_time)))
+    following = next_run(old, gap.old_ms)
+    resumed = period_dates(once.per, day_of(new, gap.new_ms))
     return following is not None and resumed.first <= day_of(old, following.at_ms)
 
 
 def _days_concerned(edit: OnceEdit, finding: Finding) -> list[date]:
     """Return the local dates of the runs that a finding says are repeated or left out; none for any other finding."""
-    caution, new = finding.caution, edit.calendar.timing
-    if caution is None:
+    times, new = finding.times, edit.calendar.timing
+    if times is None:
         return []
-    if finding.code is Code.SKIPPED_PERIOD and caution.first_missed is not None:
-        return [day_of(new, _parse(each)) for each in (caution.first_missed, caution.last_missed)]
+    if finding.code is Code.SKIPPED_PERIOD and times.missed_ms:
+        return [day_of(new, each) for each in (times.missed_ms[0], times.missed_ms[-1])]
     if finding.code is Code.SKIPPED_PERIOD and edit.spec.once and not isinstance(edit.spec.trigger, After):
         # It names only the first period. `once_omissions` reports any later ones, but only if it applies.
         old = edit.formers[0].timing
-        return [day_of(old, _parse(caution.old_time))] if is_whole_period(edit.spec.once.per, old, new) else []
+        return [day_of(old, times.old_ms)] if is_whole_period(edit.spec.once.per, old, new) else []
     if finding.code not in _REPEATS:
         return []
-    first_ms = _parse(caution.new_time)
-    following = next_run(new, first_ms)
-    if following is not None and following.at_ms < _parse(caution.start):
+    following = next_run(new, times.new_ms)
+    if following is not None and following.at_ms < (times.start_ms or 0):
         return []  # each period has one run, so a second one repeats more than `once` knows of
-    return [day_of(new, at_ms) for at_ms in (first_ms, _parse(caution.last_skipped or caution.new_time))]
-
-
-def _parse(timestamp: str | None) -> int:
-    at_ms = None if timestamp is None else parse_utc_ms(timestamp)
-    assert at_ms is not None, "a check has formatted it"
-    return at_ms
+    return [day_of(new, at_ms) for at_ms in (times.new_ms, times.last_skipped_ms or times.new_ms)]
 
 
 def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[Finding]:
@@ -210,17 +200,11 @@ def check_freed_period(edit: OnceEdit, reported: Sequence[Finding]) -> Iterator[
         return
     spec, served = edit.spec, () if edit.row is None else edit.row.served_periods
     is_surplus = any(each.guards(spec) and each.covers(following.at_ms) for each in served)
-    caution = Caution(
-        Code.REPEATED_PERIOD.value,
-        spec.qualified_name,
-        other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
-        old_time=format_timestamp(holder.at_ms),
-        new_time=format_timestamp(following.at_ms),
-        start=format_timestamp(start_after(new, following.at_ms)),
-        skipped=(spec.qualified_name,) if is_surplus else UNSET,
-        last_skipped=format_timestamp(following.at_ms) if is_surplus else UNSET,
-    )
-    yield with_end_of_pause(Finding.to_record(schedule_ops.Finding(caution, until_ms=until_ms)), new)
+    times = Times(holder.at_ms, following.at_ms, start_after(new, following.at_ms))
+    if is_surplus:
+        times = times._replace(last_skipped_ms=following.at_ms)
+    finding = finding_of_repeat(spec, times, (spec.qualified_name,) if is_surplus else ())
+    yield with_end_of_pause(finding.recording(0, until_ms), new)
 
 
 def _freed_holder(edit: OnceEdit, former: Former, old_once: Once, at_ms: int) -> PeriodRecord | None:

@@ -27,7 +27,6 @@ from fencepost.runner.calendar.retiming import (
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
 from fencepost.runner.calendar.shifting import moved_ms
-from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
@@ -40,7 +39,6 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.surplus import (
     counts_as_run,
     dated_occurrence,
@@ -49,12 +47,13 @@ from fencepost.runner.management.advice.surplus import (
 )
 from fencepost.runner.management.deployment.checks.surplus import (
     GuardedWork,
-    caution_of_surplus,
     chain_after_apply,
     check_other_work,
+    finding_of_repeat,
+    finding_of_surplus,
     read_guarded_work,
 )
-from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.moves import Placed
@@ -294,12 +293,7 @@ def _beyond_upstream(retiming: Retiming, findings: Sequence[Finding]) -> Iterato
     # The backfill of a new schedule starts a dependant only if that has a certain gap of its own.
     for finding in findings:
         if finding.caution is not None and finding.code is not Code.REPEATED_PERIOD:
-            yield _with_caution(finding, replace(finding.caution, other=upstream))
-
-
-def _with_caution(finding: Finding, caution: Caution) -> Finding:
-    recorded = finding.recorded and replace(finding.recorded, caution=caution)
-    return dataclasses.replace(finding, caution=caution, recorded=recorded)
+            yield finding.with_caution(replace(finding.caution, other=upstream))
 
 
 def _review_commit_times(retiming: Retiming, head: Head) -> RetimingReview:
@@ -335,17 +329,21 @@ def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
     now_ms = retiming.scheduled_now_ms(head)
     try:
         periods, surplus = _find_surplus(retiming, head, now_ms)
-        reported = (surplus.skipped or ()) if surplus else ()
+        reported = _skipped_by(surplus)
         runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
-        caution = _caution_of_surplus(retiming, head, now_ms, periods, runs_ms)
-        repeat = None if surplus or caution else _find_repeat_of_manual_run(retiming, head)
+        skip = _finding_of_surplus(retiming, head, now_ms, periods, runs_ms)
+        repeat = None if surplus or skip else _find_repeat_of_manual_run(retiming, head)
     except BadExpression:  # as in `_review_commit_times`
         return
-    if caution is not None:
-        triggered = format_timestamp(max(runs_ms.values()))
-        yield Finding.of_caution(replace(caution, old_time=triggered), Code.SURPLUS_AFTER_MANUAL_RUN)
+    if skip is not None and skip.times is not None:
+        triggered = skip.with_times(skip.times._replace(old_ms=max(runs_ms.values())))
+        yield dataclasses.replace(triggered, code=Code.SURPLUS_AFTER_MANUAL_RUN)
     if repeat is not None:
-        yield Finding.of_caution(caution_of(retiming.spec, repeat), Code.SURPLUS_AFTER_MANUAL_RUN)
+        yield dataclasses.replace(finding_of(retiming.spec, repeat), code=Code.SURPLUS_AFTER_MANUAL_RUN)
+
+
+def _skipped_by(surplus: Finding | None) -> tuple[str, ...]:
+    return () if surplus is None or surplus.caution is None else surplus.caution.skipped or ()
 
 
 def _find_repeat_of_manual_run(retiming: Retiming, head: Head) -> Repeat | None:
@@ -384,7 +382,7 @@ def skips_for_lost_history(retiming: Retiming, head: Head) -> bool:
     if retiming.old.timezone != retiming.new.timezone:
         return False  # an earlier item would get another date, so it could not stand for that skip
     periods, surplus = _find_surplus(retiming, head, retiming.scheduled_now_ms(head))
-    if surplus is None or retiming.spec.qualified_name not in (surplus.skipped or ()):
+    if retiming.spec.qualified_name not in _skipped_by(surplus):
         return False
     return any(each.start_ms <= _lost_until_ms(retiming.row, head) for each in periods)
 
@@ -394,20 +392,20 @@ def _review_commit_between(
 ) -> RetimingReview:
     """Return what holds if the apply commits between two times, when the occurrences up to `now_ms` have passed."""
     periods, surplus = _find_surplus(retiming, head, now_ms)
-    findings = []
+    reported = []
     found = _compare(retiming, head, now_ms)
-    if isinstance(found, Repeat) and _is_unskipped(found, surplus):
-        findings.append(_finding_of(retiming, found, from_ms, until_ms))
-        surplus = surplus and replace(surplus, start=max(surplus.start or "", format_timestamp(found.start_ms)))
+    skip = None if surplus is None else surplus.times
+    if isinstance(found, Repeat) and _is_unskipped(found, skip):
+        reported.append(finding_of(retiming.spec, found).recording(from_ms, until_ms))
+        if surplus is not None and skip is not None:
+            surplus = surplus.with_times(skip._replace(start_ms=max(skip.start_ms or 0, found.start_ms)))
     if surplus is not None:
-        findings.insert(0, schedule_ops.Finding(surplus, from_ms, until_ms))
-    reported = list(map(Finding.to_record, findings))
+        reported.insert(0, surplus.recording(from_ms, until_ms))
     gaps = [each for each in (found, _find_delay(retiming, head, now_ms)) if isinstance(each, Gap)]
     if gaps:
         gap = min(gaps, key=lambda each: (not each.is_local, each.dropped_ms))
         # No run is left out once the old calendar has had it.
-        finding = Finding.to_record(_finding_of(retiming, gap, from_ms, until_ms or gap.dropped_ms))
-        reported.append(dataclasses.replace(finding, drops_required_run=_drops_required_run(retiming, gap)))
+        reported.append(_finding_of_gap(retiming, gap, from_ms, until_ms or gap.dropped_ms))
     served = (Served(retiming.spec.qualified_name, from_ms, periods),) if periods else ()
     return RetimingReview(tuple(reported), served)
 
@@ -423,14 +421,13 @@ def _drops_required_run(retiming: Retiming, gap: Gap) -> bool:
     return isinstance(trigger, After) or (isinstance(trigger, Every) and has_several_per_period(trigger))
 
 
-def _is_unskipped(repeat: Repeat, surplus: Caution | None) -> bool:
+def _is_unskipped(repeat: Repeat, surplus: Times | None) -> bool:
     """Return whether a repeat has a run that the skip does not cover. The two count in different zones."""
     if surplus is None:
         return True
     if repeat.at_ms == repeat.start_ms:
         return False
-    starts_earlier = format_timestamp(repeat.at_ms) < (surplus.new_time or "")
-    return starts_earlier or format_timestamp(repeat.start_ms) > (surplus.start or "")
+    return repeat.at_ms < surplus.new_ms or repeat.start_ms > (surplus.start_ms or 0)
 
 
 def _find_delay(retiming: Retiming, head: Head, now_ms: int) -> Gap | None:
@@ -463,8 +460,8 @@ def _last_manual_run_ms(retiming: Retiming) -> int:
     return max(retiming.guarded.manual_runs_ms.values(), default=-1)
 
 
-def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[ServedPeriod, ...], Caution | None]:
-    """Return the served periods to store, and the caution about the occurrences that they will have skipped."""
+def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[ServedPeriod, ...], Finding | None]:
+    """Return the served periods to store, and the finding about the occurrences that they will have skipped."""
     guarded = retiming.guarded
     if retiming.is_only_delayed:
         return (), None
@@ -485,12 +482,12 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
     last_runs_ms = guarded.last_runs_ms
     if history.has_run and history.last_ms is not None and history.last_ms > retiming.row.watermark_ms:
         last_runs_ms = dict.fromkeys(last_runs_ms, history.last_ms)  # it is planned before the apply commits
-    return periods, _caution_of_surplus(retiming, head, now_ms, periods, last_runs_ms)
+    return periods, _finding_of_surplus(retiming, head, now_ms, periods, last_runs_ms)
 
 
-def _caution_of_surplus(
+def _finding_of_surplus(
     retiming: Retiming, head: Head, now_ms: int, periods: Sequence[ServedPeriod], runs_ms: Mapping[str, int]
-) -> Caution | None:
+) -> Finding | None:
     manual_ms = _last_manual_run_ms(retiming)
 
     def is_no_repeat(at_ms: int) -> bool:
@@ -500,16 +497,16 @@ def _caution_of_surplus(
         history = _dated_with_manual_run(retiming, history, manual_ms)
         return has_own_period(retiming.old, retiming.new, history, now_ms, at_ms=at_ms)
 
-    return caution_of_surplus(retiming.spec, retiming.new, periods, runs_ms, is_no_repeat)
+    return finding_of_surplus(retiming.spec, retiming.new, periods, runs_ms, is_no_repeat)
 
 
-def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> schedule_ops.Finding:
-    left_out_ms = found.missed_ms[0] if isinstance(found, Gap) and found.is_certain else None
-    is_recorded = retiming.is_required and not retiming.defers_gaps
-    required_times = found.missed_ms if isinstance(found, Gap) and is_recorded else ()
-    return schedule_ops.Finding(
-        caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET
-    )
+def _finding_of_gap(retiming: Retiming, gap: Gap, from_ms: int, until_ms: int) -> Finding:
+    finding = finding_of(retiming.spec, gap)
+    assert finding.caution is not None
+    left_out_ms = gap.missed_ms[0] if gap.is_certain else None
+    required_times = gap.missed_ms if retiming.is_required and not retiming.defers_gaps else ()
+    recorded = schedule_ops.Finding(finding.caution, from_ms, until_ms, left_out_ms, required_times or UNSET)
+    return dataclasses.replace(finding, recorded=recorded, drops_required_run=_drops_required_run(retiming, gap))
 
 
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:
@@ -613,41 +610,27 @@ def _lost_until_ms(row: Schedule, head: Head) -> int:
     return max(row.pruned_before_ms or 0, head.restored_ms or 0)
 
 
-def caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:
+def finding_of(spec: ScheduleSpec, found: Repeat | Gap) -> Finding:
     if isinstance(found, Repeat):
-        return Caution(
-            "repeated_period",
-            spec.qualified_name,
-            other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
-            old_time=format_timestamp(found.ran_ms),
-            new_time=format_timestamp(found.at_ms),
-            start=format_timestamp(found.start_ms),
-        )
-    return Caution(
-        _kind_of_gap(found).value,
-        spec.qualified_name,
-        old_time=format_timestamp(found.dropped_ms),
-        new_time=format_timestamp(found.next_ms),
-        start=None if found.start_ms is None else format_timestamp(found.start_ms),
-        first_missed=format_timestamp(found.missed_ms[0]) if found.missed_ms else None,
-        last_missed=format_timestamp(found.missed_ms[-1]) if found.missed_ms else None,
-        needs_force=bool(found.missed_ms) and not found.is_certain,
-    )
+        return finding_of_repeat(spec, Times(found.ran_ms, found.at_ms, found.start_ms))
+    needs_force = bool(found.missed_ms) and not found.is_certain
+    caution = Caution(_kind_of_gap(found).value, spec.qualified_name, needs_force=needs_force)
+    times = Times(found.dropped_ms, found.next_ms, found.start_ms, found.missed_ms)
+    return Finding.of_caution(caution).with_times(times)
 
 
 def with_end_of_pause(finding: Finding, new: Timing) -> Finding:
     """End the pause that leaves out a dependant's repeat before its next run, which `shift` can bring forward."""
-    caution = finding.caution
-    if caution is None or caution.kind != Code.REPEATED_PERIOD or caution.other is None:
+    caution, times = finding.caution, finding.times
+    if caution is None or times is None or caution.kind != Code.REPEATED_PERIOD or caution.other is None:
         return finding
-    start_ms = parse_utc_ms(caution.start or "")
-    if start_ms is None or caution.start == caution.new_time:
+    if times.start_ms is None or times.start_ms == times.new_ms:
         return finding  # no pause is advised
-    due_ms = moved_ms(new, start_ms)
-    if due_ms is None or due_ms >= start_ms:
+    due_ms = moved_ms(new, times.start_ms)
+    if due_ms is None or due_ms >= times.start_ms:
         return finding
     # A `start` equal to `new_time` would mean that no pause is advised.
-    return _with_caution(finding, replace(caution, start=format_timestamp(due_ms - 1_000)))
+    return finding.with_times(times._replace(start_ms=due_ms - 1_000))
 
 
 def _kind_of_gap(gap: Gap) -> Code:

@@ -7,10 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.models.definitions import Caution
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Span, times_within
-from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
@@ -21,7 +19,7 @@ from fencepost.runner.local_dates import period_dates
 from fencepost.runner.management.deployment.checks.once_chains import calendar_after_apply
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 _REPEATS: Final = frozenset({Code.REPEATED_PERIOD, Code.REPEATED_TIME})
@@ -78,13 +76,15 @@ def _runs_again(
     """Return whether a repeat has an occurrence that neither a served period nor `once` will skip."""
     if finding.code is Code.REPEATED_TIME:
         return True
-    caution, calendar = finding.caution, calendar_after_apply(context, spec)
+    caution, times, calendar = finding.caution, finding.times, calendar_after_apply(context, spec)
     if caution is None or calendar is None or caution.skipped or caution.dates:
         return False
+    assert times is not None, "every repeat of a period has them"
     from_ms = finding.recorded.from_ms if finding.recorded else 0
     own = [each for each in served if each.schedule == finding.schedule and each.from_ms <= from_ms]
-    periods = own[-1].periods if own and not _follows_skipped_repeat(context, spec, caution) else ()
-    span = _span_of(caution)
+    periods = own[-1].periods if own and not _follows_skipped_repeat(context, spec, times) else ()
+    assert times.start_ms is not None, "a repeat has one"
+    span = Span(times.new_ms, times.start_ms)  # empty if the next run has a period of its own
     times_ms = times_within(calendar.timing, span)
     for at_ms in (span.start_ms,) if times_ms is None else times_ms:
         if any(period.covers(at_ms) for period in periods):
@@ -95,22 +95,14 @@ def _runs_again(
     return False
 
 
-def _follows_skipped_repeat(context: Context, spec: ScheduleSpec, repeat: Caution) -> bool:
+def _follows_skipped_repeat(context: Context, spec: ScheduleSpec, repeat: Times) -> bool:
     """Return whether the last occurrence was itself skipped as a repeat.
 
     The period's run then came earlier, perhaps before the served period of a new zone, which takes it for missed.
     """
-    row, at_ms = context.plan.rows.get(spec.full_name), parse_utc_ms(repeat.old_time or "")
-    record = None if row is None or at_ms is None else queries.run_or_skip_at(context.db, row.schedule_id, at_ms)
+    row = context.plan.rows.get(spec.full_name)
+    record = None if row is None else queries.run_or_skip_at(context.db, row.schedule_id, repeat.old_ms)
     return record is not None and record.reason == EARLIER_DEFINITION
-
-
-def _span_of(repeat: Caution) -> Span:
-    """Return the times that repeat a local period. There are none if the next run has a period of its own."""
-    first_ms, start_ms = (parse_utc_ms(each or "") for each in (repeat.new_time, repeat.start))
-    assert first_ms is not None, "a check has formatted it"
-    assert start_ms is not None, "a check has formatted it"
-    return Span(first_ms, start_ms)
 
 
 def _is_held(context: Context, spec: ScheduleSpec, day: date) -> bool:

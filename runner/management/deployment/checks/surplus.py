@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
@@ -17,10 +18,9 @@ from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.manual_params import has_default_params
 from fencepost.runner.management.advice.other_work import OtherWork, find_other_work
-from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms.due_times import scheduled_now_ms
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod
 
@@ -95,14 +95,14 @@ def chain_after_apply(
             yield from chain_after_apply(commit, definition, dependant, plan, declared)
 
 
-def caution_of_surplus(
+def finding_of_surplus(
     spec: ScheduleSpec,
     new: Timing,
     periods: Sequence[ServedPeriod],
     last_runs_ms: Mapping[str, int],
     has_own_period: Callable[[int], bool],
-) -> Caution | None:
-    """Return the caution that names what will be skipped as things stand; None if nothing will.
+) -> Finding | None:
+    """Return the finding that names what will be skipped as things stand; None if nothing will.
 
     Args:
         has_own_period: whether an occurrence repeats no local period. The advised `start` keeps such a one.
@@ -119,16 +119,15 @@ def caution_of_surplus(
         return None
     repeats_ms = [at_ms for at_ms in times_ms if not has_own_period(at_ms)]
     start_ms = start_after(new, max(repeats_ms)) if repeats_ms else min(times_ms)
-    return Caution(
-        "repeated_period",
-        spec.qualified_name,
-        other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
-        old_time=format_timestamp(max(skipped.values())),
-        new_time=format_timestamp(min(times_ms)),
-        start=format_timestamp(start_ms),
-        skipped=tuple(skipped),
-        last_skipped=format_timestamp(max(times_ms)),
-    )
+    times = Times(max(skipped.values()), min(times_ms), start_ms, last_skipped_ms=max(times_ms))
+    return finding_of_repeat(spec, times, tuple(skipped))
+
+
+def finding_of_repeat(spec: ScheduleSpec, times: Times, skipped: tuple[str, ...] = ()) -> Finding:
+    """Return the finding for a repeat, which the schedules in `skipped` will skip."""
+    upstream = f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None
+    caution = Caution(Code.REPEATED_PERIOD.value, spec.qualified_name, other=upstream, skipped=skipped or UNSET)
+    return Finding.of_caution(caution).with_times(times)
 
 
 def check_other_work(surplus: Caution, guarded: GuardedWork, *, with_values: bool) -> Iterator[Finding]:
