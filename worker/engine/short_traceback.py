@@ -34,27 +34,39 @@ def short_traceback(fault: BaseException, trace: TracebackType | None, package: 
     Args:
         package: counts as application code even if it is installed.
     """
-    walked, others = list(traceback.walk_tb(trace)), 0
+    walked = list(traceback.walk_tb(trace))
+    others = 0
     while isinstance(fault, BaseExceptionGroup):
-        others, fault = others + len(fault.exceptions) - 1, fault.exceptions[0]
+        others += len(fault.exceptions) - 1
+        fault = fault.exceptions[0]
         walked += traceback.walk_tb(fault.__traceback__)
     frames = [_Frame(frame, line, _is_application(frame, package)) for frame, line in walked]
     ending = _describe(fault, _MAX_MESSAGE_CHARS) + (f"\n[and {others} more in its group]" if others else "")
     if (cause := _root_cause(fault)) is not fault:
         ending += f"\n[caused by {' '.join(_describe(cause, _MAX_CAUSE_CHARS).split())}]"
-    own = [index for index, frame in enumerate(frames) if frame.is_application]
     kept: set[int] = set()
-    for index in [*own[-1:], *own[:1], *reversed(own), *reversed(range(len(frames)))][:_MAX_CANDIDATES]:
+    for index in _by_priority(frames)[:_MAX_CANDIDATES]:
         if _size(_format(frames, kept | {index}, ending)) <= max_bytes:
             kept.add(index)
     return _format(frames, kept, ending)
 
 
+def _by_priority(frames: list[_Frame]) -> list[int]:
+    """Return the indexes of the frames in the order in which they get room. An index may occur several times."""
+    own = [index for index, frame in enumerate(frames) if frame.is_application]
+    innermost, outermost = own[-1:], own[:1]
+    return [*innermost, *outermost, *reversed(own), *reversed(range(len(frames)))]
+
+
 def _format(frames: list[_Frame], kept: set[int], ending: str) -> str:
+    """Format the kept frames, and replace each run of other frames with its length."""
     parts = [_HEADER]
     for is_kept, group in groupby(range(len(frames)), kept.__contains__):
         indexes = list(group)
-        parts += (frames[each].text() for each in indexes) if is_kept else (f"  [frames omitted: {len(indexes)}]\n",)
+        if is_kept:
+            parts += (frames[each].text() for each in indexes)
+        else:
+            parts.append(f"  [frames omitted: {len(indexes)}]\n")
     return "".join((*parts, ending))
 
 
@@ -82,7 +94,8 @@ def _root_cause(fault: BaseException) -> BaseException:
     while (cause := fault.__cause__ or (None if fault.__suppress_context__ else fault.__context__)) is not None:
         if id(cause) in seen:
             break
-        seen.add(id(fault := cause))
+        seen.add(id(cause))
+        fault = cause
     return fault
 
 

@@ -118,13 +118,29 @@ def plans(driver):
     deferred, driver.now_ms = plan(driver, deferred=2), before_ms
     op, driver.now_ms = plan(driver), deferred.until_ms
     at_ms = op.due[0]
-    yield from (op, deferred, replace(deferred, starts_ms=deferred.due), replace(deferred, deferred=1))
-    yield from (replace(deferred, due=deferred.due[::-1]), replace(op, due=deferred.due, until_ms=deferred.until_ms))
-    yield from (replace(op, schedule_id="other"), replace(op, schedule_revision=99), replace(op, after_ms=at_ms - 1))
-    yield from (replace(op, due=due) for due in ((), (op.after_ms,), (op.until_ms + 1,), (1_000,)))
-    yield from (replace(op, caught_up=1), replace(op, missed=(Missed(at_ms - 1, at_ms - 1, 1, "missed_window"),)))
-    yield from (replace(op, starts_ms=(each,)) for each in (at_ms - 1, at_ms + 500, at_ms + 501))
-    yield from (replace(op, starts_ms=(at_ms, at_ms)), replace(deferred, starts_ms=(at_ms, 0, 0)))
+    variants = {
+        "valid": op,
+        "valid, with deferred occurrences": deferred,
+        "deferred, with jitter": replace(deferred, starts_ms=deferred.due),
+        "deferred, with jitter for the first": replace(deferred, starts_ms=(at_ms, 0, 0)),
+        "too few deferred": replace(deferred, deferred=1),
+        "falling times": replace(deferred, due=deferred.due[::-1]),
+        "several punctual occurrences": replace(op, due=deferred.due, until_ms=deferred.until_ms),
+        "unknown schedule": replace(op, schedule_id="other"),
+        "outdated definition": replace(op, schedule_revision=99),
+        "wrong watermark": replace(op, after_ms=at_ms - 1),
+        "no occurrence": replace(op, due=()),
+        "at the watermark": replace(op, due=(op.after_ms,)),
+        "after the span": replace(op, due=(op.until_ms + 1,)),
+        "long before the span": replace(op, due=(1_000,)),
+        "caught up": replace(op, caught_up=1),
+        "with a missed occurrence": replace(op, missed=(Missed(at_ms - 1, at_ms - 1, 1, "missed_window"),)),
+        "negative jitter": replace(op, starts_ms=(at_ms - 1,)),
+        "greatest jitter": replace(op, starts_ms=(at_ms + 500,)),
+        "too much jitter": replace(op, starts_ms=(at_ms + 501,)),
+        "more starts than occurrences": replace(op, starts_ms=(at_ms, at_ms)),
+    }
+    yield from variants.values()
 
 
 def claims(driver, run_id):

@@ -10,18 +10,18 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, PodTarget
 
 _INHERITED: Final = ("HOME", "LANG", "LOGNAME", "PATH", "SHELL", "TZ", "USER")
+"""The variables that every command receives."""
 _VARIABLE: Final = re.compile(r"\$\{?([A-Za-z_]\w*)")
 _REDIRECTION: Final = re.compile(r"([12&]?>>?|<)(&[12-]|[/~.$][^\s<>]*|[A-Za-z][\w-]*[./][^\s<>]+)?")
 """An operator alone or with a file name, but not `<html>`, `<ops@example.com>` or `>=1.0`."""
 _EVALUATORS: Final = re.compile(r"ssh|[gm]?awk|sed|[ef]?grep|make|envsubst|parallel|watch|systemd-run|expr")
 """Programs that pass their arguments to a shell, or give these characters a meaning of their own."""
-_SCRIPT_OPTIONS: Final = {
-    re.compile(r"(a|ba|c|da|fi|k|mk|tc|z)?sh|su|runuser|flock|python[\d.]*"): re.compile(
-        r"-\w{0,8}c\w{0,8}$|--command"
-    ),
-    re.compile(r"(perl|ruby|node|php)[\d.]*"): re.compile(r"-\w{0,8}[eEr]$|--eval"),
-}
-"""Programs that do so only after an option. `bash pay.sh $HOME` expands nothing."""
+_SHELLS: Final = re.compile(r"(a|ba|c|da|fi|k|mk|tc|z)?sh|su|runuser|flock|python[\d.]*")
+_OPTION_C: Final = re.compile(r"-\w{0,8}c\w{0,8}$|--command")
+_INTERPRETERS: Final = re.compile(r"(perl|ruby|node|php)[\d.]*")
+_OPTION_E: Final = re.compile(r"-\w{0,8}[eEr]$|--eval")
+_SCRIPT_OPTIONS: Final = {_SHELLS: _OPTION_C, _INTERPRETERS: _OPTION_E}
+"""Programs that do so only after an option, as in `bash -ec` or `perl -e`. `bash pay.sh $HOME` expands nothing."""
 _SCRIPT_FILES: Final = (".sh", ".py", ".pl", ".rb", ".js", ".php")
 
 
@@ -35,6 +35,7 @@ def describe_unread_syntax(spec: ScheduleSpec) -> Iterator[str]:
         key, fix = "the pod's command and args", 'use pod.command = ["sh", "-c", "..."]'
     else:
         return
+    # Only the name of a variable that the job receives counts, because `$5` or `$USD` is probably meant as text.
     received = {*_INHERITED, *target.env, *(f"PARAM_{name.upper()}" for name in spec.params or ())}
     found = dict.fromkeys(syntax for word in _literal_words(words) for syntax in _find_syntax(word, received))
     if found:
@@ -58,6 +59,7 @@ def _literal_words(words: Sequence[str]) -> Sequence[str]:
 
 
 def _find_syntax(word: str, received: Collection[str]) -> Iterator[str]:
+    """Yield the redirection, command substitution and variables of a word, without the text around them."""
     if redirection := _REDIRECTION.fullmatch(word):
         yield redirection[1]
     if "$(" in word:
