@@ -10,6 +10,7 @@ from pathlib import Path
 
 from bench.peers import comparison, etcd
 from bench.scenarios import (
+    advance_cost,
     against,
     apply_cost,
     backlog,
@@ -122,6 +123,7 @@ OPTIONAL_SCENARIOS = (
     "required-schedules",
     "once-cost",
     "apply-cost",
+    "test-client",
     "listing",
     "dry-run",
     "recover",
@@ -202,13 +204,13 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk, once-cost and overload",
+        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk, once-cost, test-client and overload",
     )
     parser.add_argument(
         "--build",
         metavar="COMMIT",
         help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, dry-run, bulk,"
-        " read-cost, once-cost, apply-cost, overload: measure this commit",
+        " read-cost, once-cost, apply-cost, test-client, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -292,6 +294,9 @@ def measure(options: Namespace, folder: Path) -> None:
     if "stalls" in scenarios:
         print_line(f"\n## Longest stall during large requests, CPU time: median (min-max) of {options.rounds} rounds\n")
         stalls.run(folder, options.rounds)
+    if "test-client" in scenarios:
+        print_line(f"\n## A run in the test client: median (min-max) of {options.rounds} rounds, alternating\n")
+        advance_cost.run(options.rounds, _builds(options))
     if "worker-start" in scenarios:
         print_line(
             f"\n## Worker start with {options.ledger_rows:,} ledger rows: median (min-max) of {options.rounds}\n"

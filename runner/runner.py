@@ -43,11 +43,13 @@ class Runner:
         cpu_s: Callable[[], float] | None = None,
         trusts_any_outage: bool = False,
         console_url: str | None = None,
+        turn_gap_s: float = 0.0,
     ) -> None:
         """Build the ticker, loop and ownership tracker, which `run` starts.
 
         `clock` must be the node's clock, and `voters` is the cluster size. `trusts_any_outage` is for development.
-        `cpu_s` returns the calling thread's CPU time; without it, all elapsed time counts as work.
+        `cpu_s` returns the calling thread's CPU time; without it, all elapsed time counts as work. For `turn_gap_s`,
+        see `Loop`.
         """
         self._node = node
         self._clock = clock
@@ -55,7 +57,7 @@ class Runner:
         self._timing = timing
         self._redirects = Redirects()
         self._refused = RefusedWorkers()
-        self._ticker = Ticker(clock=clock, pulse_s=timing.pulse_s)
+        self._ticker = Ticker(pulse_s=timing.pulse_s)
         self._loop = Loop(
             node=node,
             memory=memory,
@@ -67,6 +69,7 @@ class Runner:
             cpu_s=cpu_s or clock.mono_s,
             trusts_any_outage=trusts_any_outage,
             console_url=console_url,
+            turn_gap_s=turn_gap_s,
         )
         self._ownership = Ownership(node=node, loop=self._loop, clock=clock, name=name, timing=timing)
 

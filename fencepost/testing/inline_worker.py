@@ -103,9 +103,11 @@ class InlineWorker:
         self._rows: dict[tuple[str, int], LedgerRow] = {}
         self._running: list[Run] = []
         self._numbers, self._epoch = count(1), 0
+        self._offers_slot = False
         while self.clock.now_ms < now_ms:
             self.clock.now_ms += 1000
             self._poll()
+            self.voter.request_turn()
             self.voter.settle()
 
     def advertise_new_tasks(self) -> None:
@@ -126,6 +128,8 @@ class InlineWorker:
         while True:
             while (row := self._admit_next()) is not None:
                 yield from self._execute(row)
+                if self.clock.now_ms < until_ms and self.voter.is_idle():
+                    break
             with self.voter.lock:
                 check_ms = self._conditions.next_ms(until_ms)
                 if check_ms is not None and check_ms <= self.clock.now_ms:
@@ -156,18 +160,20 @@ class InlineWorker:
             )
             reply = self.voter.run(self.voter.admission.poll(WORKER, message))
             assert isinstance(reply, PollReply), "the only voter stays the owner"
-            self._epoch = reply.epoch
-            self.voter.request_turn()
+            self._epoch, self._offers_slot = reply.epoch, slots > 0
             return reply
 
     def _admit_next(self) -> LedgerRow | None:
         """Obtain the next claim and its permit; return None once the owner has nothing left to do at this time."""
         with self.voter.lock:
+            if self._offers_slot and self._functions == registered():
+                self.voter.take_turn()  # the last poll still counts, so the next usually finds a claim
             while True:
                 index = self.voter.last_index
                 for claim in self._poll(slots=1).claims:  # even during a task, which may wait for another job
                     if (row := self._admit(claim)) is not None:
                         return row
+                self.voter.request_turn()
                 self.voter.settle()
                 if self.voter.last_index == index:
                     return None

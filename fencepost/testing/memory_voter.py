@@ -41,6 +41,8 @@ _HORIZON_MS: Final = NO_DEADLINE_S * 1000 // 2
 """Later events are ignored, because a job without a deadline is stored with a distant one."""
 _SETTLE_S: Final = 0.05
 """Longer than the owner ever pauses between two turns."""
+_TURN_GAP_S: Final = 1e-6
+"""A request returns before the turn that follows it. That turn then serves the next request too, instead of being idle."""
 
 
 @dataclass(slots=True)
@@ -69,6 +71,7 @@ class MemoryNode:
         self.index = 1
         self._machine = machine
         machine.create(self.db)
+        self.db.execute("BEGIN")  # nothing has to last, and otherwise each statement would commit
 
     async def propose(self, command: bytes, within_s: float, version: int) -> Applied:  # noqa: ARG002 - as in the port
         result = self._machine.apply(self.db, command)
@@ -117,10 +120,17 @@ class MemoryVoter:
         self.clock, self.lock = clock, threading.RLock()
         self._randomness = secrets.SystemRandom()
         self._keys: dict[str, str] = {}
-        machine = Checkpoint(uuid7(clock.now_ms, self._randomness))
+        self._machine = machine = Checkpoint(uuid7(clock.now_ms, self._randomness))
         self._node = node = MemoryNode(machine)
         self._runner = runner = Runner(
-            node=node, memory=machine, clock=clock, name=NAME, voters=1, timing=TIMING, trusts_any_outage=True
+            node=node,
+            memory=machine,
+            clock=clock,
+            name=NAME,
+            voters=1,
+            timing=TIMING,
+            trusts_any_outage=True,
+            turn_gap_s=_TURN_GAP_S,
         )
         self.admission = Admission(runner=runner, node=node, memory=machine, clock=clock, urls=(), timing=TIMING)
         bearers = Authenticator([(_OPERATOR, TOKEN.encode()), (WORKER, secrets.token_hex().encode())])
@@ -160,6 +170,11 @@ class MemoryVoter:
         """Let the owner take the turns that were requested."""
         self.run(asyncio.sleep(_SETTLE_S))
 
+    def take_turn(self) -> None:
+        """Let the owner take one turn, and leave any that should follow until the next `run`."""
+        self.request_turn()
+        self.run(asyncio.sleep(_TURN_GAP_S))
+
     @property
     def last_index(self) -> int:
         """Grows with each committed command."""
@@ -172,7 +187,11 @@ class MemoryVoter:
         if (key := headers.get("idempotency-key")) is not None:
             # A key carries the real time, which the voter would reject as too old or as in the future.
             headers["idempotency-key"] = self._keys.setdefault(key, uuid7(self.clock.now_ms, self._randomness))
-        reply = self.run(self._handler.answer(request.method, request.target, request.body, headers))
+        with self.lock:
+            index = self.last_index
+            reply = self.run(self._handler.answer(request.method, request.target, request.body, headers))
+            if self.last_index != index:
+                self.take_turn()
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
     def update_cluster_time(self) -> None:
@@ -192,6 +211,16 @@ class MemoryVoter:
         with self.lock:
             run = queries.run(self._node.db, run_id)
         return run is not None and run.state is RunState.CANCELLING
+
+    def is_idle(self) -> bool:
+        """Return True if no turn could find work at this time. False does not mean that one would."""
+        with self.lock:
+            owned, db = self._runner.owned, self._node.db
+            assert owned is not None, "the only voter stays the owner"
+            if not owned.fire_times.complete or owned.fire_times.postponed or self._machine.open_attempts(db):
+                return False
+            events_ms = (owned.fire_times.earliest_ms, next_deadline_ms(db, -1))
+            return all(each is None or each > self.clock.now_ms for each in events_ms)
 
     def next_event_ms(self) -> int | None:
         """Return the next time at which a turn can find work, or None. A real owner takes a turn every second instead."""

@@ -62,6 +62,7 @@ class Loop:
         cpu_s: Callable[[], float],
         trusts_any_outage: bool = False,
         console_url: str | None = None,
+        turn_gap_s: float = 0.0,
     ) -> None:
         """Create an idle loop.
 
@@ -72,6 +73,7 @@ class Loop:
             wake_in: called after each turn with the seconds until the next scheduled work, or None if unknown.
             cpu_s: returns the CPU time of the event loop's thread.
             trusts_any_outage: see `estimate_time`.
+            turn_gap_s: the pause after each turn. On virtual time, any pause lets every other task go first.
         """
         self._node = node
         self._memory = memory
@@ -79,6 +81,7 @@ class Loop:
         self._voters, self._trusts_any_outage = voters, trusts_any_outage
         self._timing = timing
         self._console_url = console_url
+        self._turn_gap_s = turn_gap_s
         self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._record_progress)
         self._queue = OpQueue()
         self._wake = asyncio.Event()
@@ -179,7 +182,7 @@ class Loop:
                 self._quiet_permit_queued.clear()
                 if await self._run_turn(owned):
                     self._wake.set()
-                await asyncio.sleep(0)  # a turn without a proposal has not yielded
+                await asyncio.sleep(self._turn_gap_s)  # a turn without a proposal has not yielded
                 await self._pause_for_quiet_launch(owned)
         finally:
             self._owned = None

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
+from msgspec import Struct
+
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.planned import Need, WorkScope, group_namespaces, need_of
@@ -48,8 +50,7 @@ class Turnover:
         return [name for name, at_ms in self._drain_ms.items() if at_ms > now_ms + MIN_CREDIT_MS]
 
 
-@dataclass(frozen=True, slots=True)
-class FreeSlots:
+class FreeSlots(Struct, frozen=True):
     """The slots of one turn, and the existing runs that are ready to take them."""
 
     planned: frozenset[WorkScope]

@@ -13,7 +13,7 @@ from itertools import islice
 from math import inf
 from typing import Final
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, RecordRollback
@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
-from fencepost.runner.checkpoint.records import AttemptState
+from fencepost.runner.checkpoint.records import AttemptState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
@@ -48,6 +48,7 @@ from fencepost.runner.planning.due_schedules import (
     MAX_ENUMERATED_PER_TURN,
     Contention,
     NextFireTime,
+    Planned,
     plan_due,
     planning_cost,
     restore_cutoffs,
@@ -236,8 +237,7 @@ class TurnBatch:
     unpaced: set[str] = field(default_factory=set)
 
 
-@dataclass(frozen=True, slots=True)
-class TurnContext:
+class TurnContext(Struct, frozen=True):
     """A turn's inputs other than the checkpoint and the epoch's state.
 
     Attributes:
@@ -453,21 +453,27 @@ def _plan_due(
     """Plan due schedules other than `handled`; record their fire times and the namespaces left behind in `batch`."""
     fire_times, is_quarantined = owned.fire_times, owned.is_plan_quarantined
     rows = [row for row in view.schedules if row.schedule_id not in handled and not is_quarantined(row.schedule_id)]
-    claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
-    limit = _planning_limit(owned, context.now_ms, context.budget)
-    contention = Contention(claims, owned.deferred_since_ms, owned.backlogs.excused_since_ms)
-    plan = partial(
-        plan_due, fire_times=fire_times.known, now_ms=context.now_ms, skip_cutoffs=restore_cutoffs(view.head)
-    )
-    plans = plan([row for row in rows if row.schedule_id not in view.passing], limit=limit, contention=contention)
-    if passing := [row for row in rows if row.schedule_id in view.passing]:
-        plans += plan(passing, limit=len(passing), contention=contention._replace(claims={}))
+    plans = _plan_rows(rows, view, owned, context) if rows else []
     batch.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
     batch.unplanned = fire_times.unplanned_namespaces(
         context.now_ms, is_quarantined, handled | {op.schedule_id for op, _ in plans}
     )
     batch.unplanned.update(name for name, blocked in fire_times.postponed.items() if len(blocked) >= MANY_SKIPS)
     return [op for op, _ in plans]
+
+
+def _plan_rows(rows: Sequence[Schedule], view: TurnView, owned: OwnedEpoch, context: TurnContext) -> list[Planned]:
+    """Plan these schedules within the turn's limit. Those that pass a burst do not count toward it."""
+    claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
+    limit = _planning_limit(owned, context.now_ms, context.budget)
+    contention = Contention(claims, owned.deferred_since_ms, owned.backlogs.excused_since_ms)
+    plan = partial(
+        plan_due, fire_times=owned.fire_times.known, now_ms=context.now_ms, skip_cutoffs=restore_cutoffs(view.head)
+    )
+    plans = plan([row for row in rows if row.schedule_id not in view.passing], limit=limit, contention=contention)
+    if passing := [row for row in rows if row.schedule_id in view.passing]:
+        plans += plan(passing, limit=len(passing), contention=contention._replace(claims={}))
+    return plans
 
 
 def _claim_costs(view: TurnView) -> Counter[str]:

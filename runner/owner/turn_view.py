@@ -2,10 +2,10 @@
 
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.write_run import history_of
@@ -68,8 +68,7 @@ MAX_PRUNED: Final = 50
 """Jobs per turn: about 10 ms on each voter."""
 
 
-@dataclass(frozen=True, slots=True)
-class TurnQuery:
+class TurnQuery(Struct, frozen=True):
     """Specifies the data that a turn reads.
 
     Attributes:
@@ -136,8 +135,7 @@ class TurnQuery:
     contact_of: Callable[[str], Contact | None] = lambda _: None
 
 
-@dataclass(frozen=True, slots=True)
-class DueJobs:
+class DueJobs(Struct, frozen=True):
     """A turn's work on jobs.
 
     Attributes:
@@ -158,8 +156,7 @@ class DueJobs:
             yield self.prune
 
 
-@dataclass(frozen=True, slots=True)
-class TurnView:
+class TurnView(Struct, frozen=True):
     """A turn's data, all from one revision. Parts that were not requested are empty.
 
     Attributes:

@@ -19,7 +19,7 @@ SELECT MIN(at_ms) FROM (
 def next_deadline_ms(db: sqlite3.Connection, now_ms: int) -> int | None:
     """Return the earliest retry, start deadline, job, `expect` deadline, end of a pause or replaced time after `now_ms`.
 
-    Pruning is left out, because it can happen in any later turn.
+    With a `now_ms` of -1, those that have passed count too. Pruning is left out, because it can happen in any later turn.
     """
     found: int | None = db.execute(_NEXT_DEADLINE, {"now_ms": now_ms}).fetchone()[0]
     return found

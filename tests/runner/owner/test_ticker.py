@@ -1,20 +1,13 @@
 import asyncio
 
-from fencepost.runner.owner.ticker import Ticker, wait_s
+from fencepost.runner.owner.ticker import Ticker
 from tests.support.clock import VirtualClock, simulate
-
-
-def test_the_wait_ends_at_the_target_time_or_after_one_pulse() -> None:
-    assert wait_s(None, 50.0, 1.0) == 1.0
-    assert wait_s(50.25, 50.0, 1.0) == 0.25
-    assert wait_s(90.0, 50.0, 1.0) == 1.0
-    assert wait_s(49.0, 50.0, 1.0) == 0.0
 
 
 def test_the_ticker_fires_every_pulse_and_at_requested_times() -> None:
     async def scenario() -> None:
         clock = VirtualClock(0)
-        ticker = Ticker(clock=clock, pulse_s=1.0)
+        ticker = Ticker(pulse_s=1.0)
         beats: list[float] = []
 
         def look() -> None:
@@ -27,7 +20,11 @@ def test_the_ticker_fires_every_pulse_and_at_requested_times() -> None:
             await asyncio.sleep(2.5)
             ticker.wake_in(0.1)
             await asyncio.sleep(1.2)
+            ticker.wake_in(40.0)
+            await asyncio.sleep(1.2)
             beating.cancel()
-        assert beats == [1.0, 1.251, 2.251, 2.601, 3.601]
+        ticker.wake_in(0.1)
+        await asyncio.sleep(2.0)
+        assert beats == [1.0, 1.251, 2.251, 2.601, 3.601, 4.7]
 
     simulate(scenario)
