@@ -23,8 +23,8 @@ from fencepost.worker.engine.address_filter import (
 from fencepost.worker.engine.host import is_exhausted
 from fencepost.worker.engine.proxy import Proxy, host_matches
 from fencepost.worker.engine.webhook_request import Request
+from fencepost.worker.engine.webhook_response import MAX_READ_BYTES
 
-MAX_READ_BYTES: Final = 16 * 1024
 MAX_HEADER_BYTES: Final = 64 * 1024
 
 

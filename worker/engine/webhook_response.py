@@ -1,13 +1,16 @@
 """Converts a webhook response into an outcome."""
 
 from collections.abc import Collection, Mapping
+from typing import Final
 
 from fencepost.error_digest import MAX_WHOLE_BYTES, truncation_note
 from fencepost.worker.engine.masking import mask_text
-from fencepost.worker.engine.outgoing import MAX_READ_BYTES
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import MAX_TAIL_BYTES, FailureReason
 from fencepost.worker.protocol.retry_after import retry_after_ms
+
+MAX_READ_BYTES: Final = 16 * 1024
+"""How much of a response body a worker reads."""
 
 
 def response_outcome(
