@@ -39,7 +39,7 @@ class _Following:
 
     _operations = _FromTarget()
     _run = _FromTarget()
-    _submitted = _FromTarget()
+    _serving = _FromTarget()
 
     def _find_target(self) -> object:
         if (cluster := current_test_cluster()) is not None:

@@ -110,6 +110,11 @@ class BaseClient(ABC, Generic[Pool]):
             raise ConfigError(str(error)) from None
         return cls(config.management_urls, config.token.decode("ascii"), ca=config.tls, timeout=timeout)
 
+    @property
+    def _serving(self) -> Self:
+        """The client for the handles of new jobs. It differs for the client that a test's task gets from `from_env`."""
+        return self
+
     @abstractmethod
     def _create_pool(self) -> Pool:
         """Return an empty connection pool."""

@@ -62,8 +62,9 @@ class BaseJob(Generic[ClientT]):
     @classmethod
     def _submitted(cls, client: ClientT, job: JobChange) -> Self:
         warnings = tuple(job.warnings or ())
+        serving = client._serving  # noqa: SLF001 - the handle is a part of the client
         return cls(
-            client, job.namespace, job.id, job.created, _existed=True, warnings=warnings, state=job.state, at=job.at
+            serving, job.namespace, job.id, job.created, _existed=True, warnings=warnings, state=job.state, at=job.at
         )
 
     @classmethod
