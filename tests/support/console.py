@@ -104,14 +104,18 @@ class Console:
 
 @asynccontextmanager
 async def console(
-    voters: tuple[Voter, Voter] | None = None, config: ConsoleConfig = CONFIG, now_ms: Callable[[], int] | None = None
+    voters: tuple[Voter, Voter] | None = None,
+    config: ConsoleConfig = CONFIG,
+    now_ms: Callable[[], int] | None = None,
+    *,
+    api: bool = False,
 ) -> AsyncIterator[Console]:
     """Serve a console for `voters`, by default the incident scenario in `incident.py`."""
     owner, follower = voters or incident.voters(incident.build_incident().db)
     handlers = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
     memory = MemoryVoters(handlers)
     client = AsyncClient(VoterSelector(config.management_urls, float), memory.send, _fast_clock(), retry_s=0)
-    async with serve_console(client, now_ms or owner.clock.wall_ms, config) as site:
+    async with serve_console(client, now_ms or owner.clock.wall_ms, config, api=api) as site:
         site.voters = memory
         yield site
 
