@@ -13,7 +13,6 @@ from fencepost.models.jobs import JobForm
 from fencepost.models.reason_codes import CODES
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
-from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import EventForm, ShowForm
 
 RUN_MEANS: Final = "none of it was done"
@@ -36,10 +35,6 @@ def describe_call(job: JobForm | None) -> str:
     return f"{job.task} {json.dumps(job.call.args, ensure_ascii=False)}"
 
 
-def errors_of(run: ShowForm) -> list[str]:
-    return run.errors
-
-
 def find_cancellation(run: ShowForm) -> EventForm | None:
     """Return the event that cancelled a run or its latest rerun. The run may have ended in any state after it."""
     latest = next((each for each in run.events if each.op in {"cancel", "rerun", "redeliver"}), None)
@@ -59,14 +54,6 @@ def describe_canceller(run: ShowForm, *, in_group: bool = False) -> str | None:
 def _without_backticks(text: str) -> str:
     """Backticks would present a user's text as a suggested command."""
     return text.replace("`", "'")
-
-
-def describe_partly(run: ShowForm) -> str:
-    """Return how to finish work that was partly done."""
-    return (
-        "A rerun would repeat the part that was done. Do the rest by hand, and then record that with"
-        f" `{format_resolve(run.run_id)}`."
-    )
 
 
 def describe_awaited(run_id: str) -> str:

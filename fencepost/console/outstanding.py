@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.console.times import parse_time
 from fencepost.models.common import ActionForm
 from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.schedules import NOT_SUCCEEDED
 
 
 class RunButton(NamedTuple):

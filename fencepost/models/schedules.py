@@ -18,6 +18,8 @@ ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 StallKind = Literal["blocked", "behind"]
 
 
+NOT_SUCCEEDED: Final = "not_succeeded"
+"""The reason of a dependant's skip, if its upstream has no success for that time."""
 REPLAYABLE: Final = ("overlap", "queue_full", "missed_window", "superseded", "frozen")
 """Skip reasons that `--include-skipped` replays. The state machine uses these, so a change needs a cluster version."""
 MAY_HAVE_RUN_REASONS: Final = ("pruned", "restored", "earlier_definition")

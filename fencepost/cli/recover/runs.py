@@ -47,7 +47,6 @@ from fencepost.client.records import (
     schedule_of,
     written_name,
 )
-from fencepost.client.review import errors_of
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
@@ -56,6 +55,7 @@ from fencepost.models.decisions import DecisionForm
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.marks import OUTDATED, Mark
 from fencepost.models.resolutions import RESOLVABLE, RESOLVE, ResolveBody
+from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import RERUN, RerunBody, ShowForm
 from fencepost.models.wording import abbreviate
 from fencepost.runner.ids import job_id
@@ -205,7 +205,7 @@ class RunTopic:
         yield from (f"It {last.interruption}." for last in run.attempts[-1:] if last.reason == INTERRUPTED)
         yield from filter(None, [describe_withdrawal(run)])
         yield from describe_run(self._session, run, self._arguments[run.run_id])
-        errors = errors_of(run)
+        errors = run.errors
         output = list(describe_errors(run))
         if not (run.attempts and run.attempts[-1].tail):
             output += describe_output(self._session, run, "The end of its output:")
@@ -219,10 +219,10 @@ class RunTopic:
         runs, first = [each.work for each in items], f"#{items[0].number}"
         if (schedules := len({run.schedule_id for run in runs})) > 1 and self._spans_schedules:
             yield f"They belong to {schedules} schedules. Your answer must hold for each of them."
-        if not (errors := errors_of(runs[0])):
+        if not (errors := runs[0].errors):
             yield from describe_output(self._session, runs[0], f"The end of the output of {first}:")
             return
-        if any(errors_of(run) != errors for run in runs):
+        if any(run.errors != errors for run in runs):
             yield f"Their errors differ only in what identifies each one. For {first}:"
         else:
             yield "All have this error:" if len(errors) == 1 else "The attempts of each had these errors, oldest first:"
@@ -232,7 +232,10 @@ class RunTopic:
             yield Detail([f"In full, for {first}:", *describe_errors(runs[0])])
 
     def describe_partly(self, item: Item[ShowForm]) -> str:
-        return f"{self._name([item.work])} is partly done. {review.describe_partly(item.work)}"
+        return (
+            f"{self._name([item.work])} is partly done. A rerun would repeat the part that was done. Do the rest by"
+            f" hand, and then record that with `{format_resolve(item.work.run_id)}`."
+        )
 
     def pools_of(self, items: Sequence[Item[ShowForm]]) -> list[str]:
         return [each.work.pool for each in items]

@@ -21,7 +21,6 @@ from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import may_have_run_despite_skip, schedule_of
 from fencepost.client.review import as_sentence, describe_awaited
-from fencepost.client.skipped_work import NOT_SUCCEEDED
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
 from fencepost.models.decisions import DecisionForm
@@ -35,7 +34,13 @@ from fencepost.models.resolutions import (
 )
 from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import RangeForm
-from fencepost.models.schedules import BACKFILL_SCHEDULE, MAY_HAVE_RUN_REASONS, BackfillBody, BackfillForm
+from fencepost.models.schedules import (
+    BACKFILL_SCHEDULE,
+    MAY_HAVE_RUN_REASONS,
+    NOT_SUCCEEDED,
+    BackfillBody,
+    BackfillForm,
+)
 
 MAX_LISTED: Final = 500
 """How many occurrences of one range can be run at a time. A schedule's queue holds twice as many."""
