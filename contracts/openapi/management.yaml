@@ -10114,10 +10114,12 @@ components:
           maxLength: 64
           minLength: 1
         outcome:
-          description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.'
+          description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.
+            `partly` resolves nothing, and records that some of the work was done, for whoever decides next.'
           enum:
           - done
           - not_needed
+          - partly
           - undo
     ResolvePeriodBody:
       description: Body of POST /v1/resolve/period, which requires the parameter `because`.

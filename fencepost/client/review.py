@@ -13,12 +13,11 @@ from fencepost.models.jobs import JobForm
 from fencepost.models.reason_codes import CODES
 from fencepost.models.reason_text import describe_reasons
 from fencepost.models.reasons import ReasonForm
+from fencepost.models.resolutions import PARTLY_DONE
 from fencepost.models.runs import EventForm, ShowForm
 
 RUN_MEANS: Final = "none of it was done"
 """What a person states by running work again. A plain "no" is also true of half a batch, which a rerun repeats."""
-PARTLY: Final = "partly"
-"""The answer for such work. It changes nothing."""
 STILL_WANTED: Final = "Is it still wanted?"
 """The question before cancelled work is run. That it was not done may be just what its canceller wanted."""
 
@@ -98,7 +97,13 @@ def describe_doubts(run: ShowForm) -> list[str]:
         "Its worker reported that the work may be complete.": may_be_complete(run),
         "It may have run again after the backup that was restored.": run.restored,
     }
-    return [sentence for sentence, is_true in applies.items() if is_true]
+    partly = [_describe_partly_done(each) for each in run.events if each.op == PARTLY_DONE]
+    return [*partly, *(sentence for sentence, is_true in applies.items() if is_true)]
+
+
+def _describe_partly_done(event: EventForm) -> str:
+    words = f': "{_without_backticks(event.evidence)}"' if event.evidence else ""
+    return f"Reported as partly done by {event.actor} at {event.at}{words}. A rerun would repeat that part."
 
 
 def describe_rerun(run: ShowForm, *, in_group: bool = False) -> list[str]:

@@ -37,6 +37,7 @@ _VERBS: Final = MappingProxyType(
         "rerun": "reran",
         "reschedule_job": "postponed",
         "restore": "restored",
+        "partly_done": "reported as partly done",
         "retry_now": "ended the wait of",
         "revoke": "revoked",
         "rotate": "rotated",
@@ -47,7 +48,7 @@ _VERBS: Final = MappingProxyType(
 )
 _JOB_OPERATIONS: Final = frozenset({"cancel_job", "reschedule_job"})
 _RUN_OPERATIONS: Final = frozenset(
-    {"attest", "backfill", "cancel", "redeliver", "rerun", "resolve", "retry_now", "trigger"}
+    {"attest", "backfill", "cancel", "partly_done", "redeliver", "rerun", "resolve", "retry_now", "trigger"}
 )
 
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 from fencepost.client import api, review
 from fencepost.client.grouping import group_by
 from fencepost.client.records import is_of_job, schedule_of
-from fencepost.client.review import PARTLY, RUN_MEANS, version_of
+from fencepost.client.review import RUN_MEANS, version_of
 from fencepost.console import resolving
 from fencepost.console.account import Account
 from fencepost.console.actions import RERUN_RUN, Action
@@ -27,7 +27,7 @@ from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
 from fencepost.models.bulk import RERUN_BATCH, RESOLVE_BATCH, BatchResult, RerunBatchBody, ResolveBatchBody
 from fencepost.models.jobs import JobForm
-from fencepost.models.resolutions import DONE, NOT_NEEDED
+from fencepost.models.resolutions import DONE, NOT_NEEDED, PARTLY
 from fencepost.models.runs import ShowForm
 from fencepost.models.uuid7 import derive_key
 

@@ -32,6 +32,7 @@ _TRANSITIONS: Final = MappingProxyType(
         "rerun": "Rerun",
         "follow_edit": "Took the current definition",
         "resume": "Contact resumed",
+        "partly_done": "Reported as partly done",
         "retry_now": "Wait ended",
         "withdraw": "Rerun withdrawn",
     }
@@ -107,7 +108,11 @@ def _event_step(run: ShowForm, event: EventForm, attempt: AttemptInFull | None) 
     if state in _FINAL_STATES and op not in _TRANSITIONS:
         detail, quote = (_describe_result(attempt), last_line(attempt.tail)) if attempt else ("", "")
         return Step(event.at, label, detail, quote, _icon_name(state))
-    actor = f"by {actor_name(event)}" if op in {"attest", "cancel", "redeliver", "rerun", "retry_now"} else ""
+    actor = (
+        f"by {actor_name(event)}"
+        if op in {"attest", "cancel", "partly_done", "redeliver", "rerun", "retry_now"}
+        else ""
+    )
     title = "Stop requested" if state == "Cancelling" else _TRANSITIONS.get(op, op.replace("_", " ").capitalize())
     if event.fact and event.fact.code == "retry_withdrawn":
         title = "Retry withdrawn"

@@ -13,6 +13,10 @@ Decision: TypeAlias = Literal["done", "not_needed", "undo"]
 DONE: Final = "done"
 NOT_NEEDED: Final = "not_needed"
 UNDO: Final = "undo"
+PARTLY: Final = "partly"
+"""Some of the work was done. That resolves nothing, and is stored as an audit event."""
+PARTLY_DONE: Final = "partly_done"
+"""The `op` of that event."""
 
 RESOLVABLE: Final = ("Failed", "Quiesced", "Cancelled", "Skipped")
 """The states of the runs that can be resolved."""
@@ -67,10 +71,11 @@ class ResolveBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         outcome: `done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.
+            `partly` resolves nothing, and records that some of the work was done, for whoever decides next.
     """
 
     run_id: RunId
-    outcome: Decision
+    outcome: Literal["done", "not_needed", "undo", "partly"]
 
 
 class Resolved(Decided):

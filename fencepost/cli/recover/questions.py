@@ -11,8 +11,9 @@ from fencepost.cli.recover.prompts import Answer, Kind, Subject
 from fencepost.cli.recover.queued_work import await_trial, describe_trial, is_unfinished, warn_of_missing_workers
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
-from fencepost.client.review import PARTLY, RUN_MEANS, STILL_WANTED
-from fencepost.models.resolutions import DONE, NOT_NEEDED, Outcome, outcome_text
+from fencepost.client.review import RUN_MEANS, STILL_WANTED, as_sentence
+from fencepost.errors import Failure, NoResponse
+from fencepost.models.resolutions import DONE, NOT_NEEDED, PARTLY, RESOLVE, Outcome, ResolveBody, outcome_text
 from fencepost.models.runs import ShowForm
 
 T = TypeVar("T")
@@ -157,7 +158,9 @@ def _answer(session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[I
     if choice == PARTLY:
         advice = topic.describe_partly(items[0])
         session.partly_done[items[0].subject.key] = advice
-        dialog.show(f"Nothing was changed. {advice}")
+        if run_id := items[0].subject.run_id:
+            _record_partly(session, dialog, items[0].subject.schedule, run_id)
+        dialog.show(f"Nothing was run. {advice}")
         return []
     answer = _complete_answer(dialog, choice, items)
     if answer is None or (confirmation := _confirm(dialog, items, answer)) == LATER:
@@ -166,6 +169,21 @@ def _answer(session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[I
         return _send_if_unchanged(session, topic, items, answer)
     dialog.show(Warn("That was not the confirmation, so nothing was run."))
     return [each.number for each in items]
+
+
+def _record_partly(session: Session, dialog: Dialog, name: str, run_id: str) -> None:
+    """Store the answer in the cluster, so that the next call and the console show it."""
+    if (because := dialog.ask_text(Kind.REASON, "Which part was done?")) is None:
+        dialog.show(Warn("Your answer was not recorded, so the next call will not know of it."))
+        return
+    try:
+        with session.changing(f"your answer for run {run_id}"):
+            session.client.change(RESOLVE.call(ResolveBody(run_id, PARTLY)), session.new_key(), because)
+            session.record(f"Recorded as partly done: {name} (run {run_id}).")
+    except NoResponse:
+        raise
+    except Failure as refusal:
+        dialog.show(Warn(f"Your answer was not recorded, so tell your colleagues. {as_sentence(refusal.summary)}"))
 
 
 def _leave_for_later(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> list[int]:
@@ -237,7 +255,7 @@ def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dic
     if session.is_operator and is_runnable:
         choices[RUN] = f"{RUN_MEANS}; {topic.run_help}"
     if not is_group and not first.is_surplus:
-        choices[PARTLY] = "some of it was done; change nothing, and show how to finish it"
+        choices[PARTLY] = "some of it was done; run nothing, and show how to finish it"
     choices[UNNEEDED] = "it is not needed; record that, and run nothing"
     if first.is_surplus:
         choices[DONE] = "yes, and it was done by other means; record that, and run nothing"

@@ -14,9 +14,9 @@ from fencepost.cli.recover.wording import describe_undo
 from fencepost.client import chain_rules
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
-from fencepost.client.review import PARTLY, RUN_MEANS, as_sentence
+from fencepost.client.review import RUN_MEANS, as_sentence
 from fencepost.errors import Failure, NoResponse
-from fencepost.models.resolutions import DONE, RESOLVE_RANGE, ResolveRangeBody
+from fencepost.models.resolutions import DONE, PARTLY, RESOLVE_RANGE, ResolveRangeBody
 from fencepost.models.resolve_commands import format_resolve
 
 ASK_AGAIN: Final = "ask again"

@@ -6,12 +6,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.models.resolutions import UNDO, Decision
+from fencepost.models.resolutions import DONE, PARTLY_DONE, UNDO, Decision
 from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
+from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Resolution, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import resolution as resolutions
@@ -34,10 +34,26 @@ def resolve(commit: Commit, op: Resolve) -> OpResult:
     run = store_resolution(commit, run, resolution)
     commit.audit(Cause(op.operation.principal, AUDIT_OP, fact=Fact(RESOLVED, op.outcome)), run_id=run.run_id)
     after_change(commit, commit.cache.schedule_of(run), [run])
+    return _result_of(run)
+
+
+def note_partly_done(commit: Commit, op: NotePartlyDone) -> OpResult:
+    """Audit the report on a run that could be resolved. Any resolution stays."""
+    if (refusal := check_resolve(commit, Resolve(op.operation, op.run_id, DONE, op.only_quiesced))) is not None:
+        return refusal
+    run = commit.cache.run(op.run_id)
+    assert run is not None, "it was checked a moment ago"
+    # This outdates the marks of the reruns that were offered without the report.
+    store_resolution(commit, run, resolutions.resolution_of(run))
+    commit.audit(Cause(op.operation.principal, PARTLY_DONE), run_id=run.run_id)
+    return _result_of(run)
+
+
+def _result_of(run: Run) -> OpResult:
     detail: dict[str, object] = {"run_id": run.run_id, "state": run.state.value}
-    if resolution is not None:
-        at = format_timestamp(resolution.at_ms)
-        detail["resolution"] = {"outcome": op.outcome, "by": resolution.by, "at": at, "because": resolution.because}
+    if (stored := resolutions.resolution_of(run)) is not None:
+        at = format_timestamp(stored.at_ms)
+        detail["resolution"] = {"outcome": stored.outcome, "by": stored.by, "at": at, "because": stored.because}
     return OpResult("done", detail=detail)
 
 
@@ -90,4 +106,4 @@ def after_change(commit: Commit, schedule: Schedule, records: Sequence[Run | Ski
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
-CHANGES: Final[Handlers] = {Resolve: resolve}
+CHANGES: Final[Handlers] = {Resolve: resolve, NotePartlyDone: note_partly_done}

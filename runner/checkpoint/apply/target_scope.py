@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Refuse, Rerun, ReserveKey, RetryNow
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
+from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, Resolve, ResolveRange
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
@@ -86,7 +86,7 @@ class ScopeCheck:
                 return (
                     None if job is None or allows_spec(self._targets, job.spec) else _scope_refusal("target", job.spec)
                 )
-            case CancelOp() | Rerun() | RetryNow() | Resolve():
+            case CancelOp() | Rerun() | RetryNow() | Resolve() | NotePartlyDone():
                 return self._check_run(op.run_id)
             case Redeliver():
                 missed = (queries.schedule(self._db, each.schedule_id) for each in op.missed)

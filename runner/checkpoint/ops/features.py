@@ -226,5 +226,7 @@ class Feature(Enum):
     """A definition without a set belongs to its file or module, and records which others were applied with it."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
+    PARTLY_DONE = 12
+    """A person can record that a finished run is partly done."""
     REQUIRED_BY_DEFAULT = 12
     """One-off jobs, and schedules that are due at most once a day, are required unless they declare `required = false`."""

@@ -23,6 +23,18 @@ class Resolve(Struct, frozen=True, tag="resolve"):
     keeps_existing: bool = False
 
 
+class NotePartlyDone(Struct, frozen=True, tag="note_partly_done"):
+    """Audit that some of a finished run's work was done.
+
+    Attributes:
+        only_quiesced: see `Resolve`.
+    """
+
+    operation: Operation
+    run_id: str
+    only_quiesced: bool = False
+
+
 class SkipCut(Struct, frozen=True):
     """Where the occurrences of a requested range lie within a stored skip range. Only the calendar can tell.
 
@@ -83,4 +95,4 @@ class ResolvePeriod(ResolveRange, frozen=True, kw_only=True, tag="resolve_period
     replaces_ms: int | None = None
 
 
-ResolutionChange = Resolve | ResolveRange | ResolvePeriod
+ResolutionChange = Resolve | NotePartlyDone | ResolveRange | ResolvePeriod

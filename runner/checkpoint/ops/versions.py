@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct
 from fencepost.models.shift import PARTLY_PAUSED
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
+from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, ResolvePeriod
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Origin, Pruning, Review, Trigger
 from fencepost.runner.schedule_spec import Missed, Moves, Omission, ScheduleSpec, ServedPeriod
 from fencepost.worker.protocol.targets import TaskTarget
@@ -17,6 +17,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Backfill, "repeats"): Feature.BACKFILL_REPEATS,
     (Moves, "pause_start"): Feature.PARTLY_PAUSED,
     (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
+    NotePartlyDone: Feature.PARTLY_DONE,
     ResolvePeriod: Feature.NAMED_PERIODS,
     (Trigger, "occurrence"): Feature.NAMED_PERIODS,
     (Backfill, "once_decides"): Feature.ONCE_DECIDES_RETIMED,

@@ -50,6 +50,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     JOB_CHANGES,
     NOT_JOB,
     OPEN,
+    PARTLY_DONE_NOTES,
     PENDING_BY_POOL,
     REPLACEMENTS,
     RESOLUTIONS,
@@ -62,7 +63,7 @@ from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
-_LATER_CHANGES: Final = (REPLACEMENTS, RESOLUTIONS, RETRIES_NOW, JOB_CHANGES)
+_LATER_CHANGES: Final = (REPLACEMENTS, RESOLUTIONS, RETRIES_NOW, JOB_CHANGES, PARTLY_DONE_NOTES)
 """The changes that `CHANGES` misses. Each has its own index."""
 _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"

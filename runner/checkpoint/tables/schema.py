@@ -393,6 +393,8 @@ RESOLUTIONS: Final = "op = 'resolve'"
 """SQL: the event records a resolution, which `CHANGES` misses too."""
 RETRIES_NOW: Final = "op = 'retry_now'"
 """SQL: the event records that an operator ended a retry's wait; likewise."""
+PARTLY_DONE_NOTES: Final = "op = 'partly_done'"
+"""SQL: the event records that a run is partly done; likewise."""
 JOB_CHANGES: Final = "(op = 'cancel_job' OR op = 'reschedule_job')"
 """SQL: the event records the cancellation or postponement of a job that had no run yet; likewise."""
 
@@ -596,6 +598,7 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_resolutions ON events (revision, ordinal) WHERE {RESOLUTIONS}",
     f"CREATE INDEX events_of_retries_now ON events (revision, ordinal) WHERE {RETRIES_NOW}",
     f"CREATE INDEX events_of_job_changes ON events (revision, ordinal) WHERE {JOB_CHANGES}",
+    f"CREATE INDEX events_of_partly_done ON events (revision, ordinal) WHERE {PARTLY_DONE_NOTES}",
     f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
     f"CREATE INDEX events_expiring ON events (at_ms) WHERE {EXPIRING}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",

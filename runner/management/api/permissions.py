@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Rerun,
     RetryNow,
 )
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
+from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import was_launched
@@ -33,7 +33,9 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
 
-_RunOp = CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | RetryNow | Redeliver | Resolve
+_RunOp = (
+    CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | RetryNow | Redeliver | Resolve | NotePartlyDone
+)
 
 
 def may_access(principal: Principal, namespace: str) -> bool:

@@ -10,6 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.bulk import RESOLVE_BATCH, ResolveBatchBody
 from fencepost.models.resolutions import (
+    PARTLY,
     RESOLVE,
     RESOLVE_PERIOD,
     RESOLVE_RANGE,
@@ -19,7 +20,7 @@ from fencepost.models.resolutions import (
     ResolvePeriodBody,
     ResolveRangeBody,
 )
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
+from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.advice.dependant_backfills import backfills_after_run, response_fields
 from fencepost.runner.management.advice.ports import UNSENT
@@ -53,6 +54,9 @@ def _require_reason(request: Request) -> None:
 def post_resolve(request: Request) -> ParsedRequest:
     body = body_without_query(request, ResolveBody)
     _require_reason(request)
+    if body.outcome == PARTLY:
+        only_quiesced = request.principal.role == "recovery"
+        return Change(lambda operation, _: NotePartlyDone(operation, body.run_id, only_quiesced))
     op = resolve_op(request.principal, body.run_id, body.outcome, is_bulk=False)
 
     def prepare(db: sqlite3.Connection, context: ReadContext, _stored: OpResult | None = None) -> Change:

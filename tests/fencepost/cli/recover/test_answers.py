@@ -243,6 +243,22 @@ def test_a_run_of_a_group_can_be_opened_to_read_its_whole_error():
     assert mails(site) == [2]
 
 
+def test_the_next_call_keeps_a_run_that_is_partly_done_out_of_its_group():
+    site = failed_mails(["down"] * 5)
+    earlier = asyncio.run(site.get("/v1/decisions"))
+    first = Person(site.voter, "s", "3", "p", "sent to the first recipient", "")
+    (partly,) = first.prompts[2].subjects
+    second = Person(site.voter, *RUN, "4", "")
+    assert mails(site) == [0, 1, 3, 4]
+    assert [each.run_id for each in second.prompts[-1].subjects] == [partly.run_id]
+    assert '"sent to the first recipient". A rerun would repeat that part.' in second.screen
+    (mark,) = (each["run"]["mark"] for each in earlier if each["run_id"] == partly.run_id)
+    assert asyncio.run(site.cli(f"fencepost rerun {partly.run_id} --as-of {mark}")).code == 1
+    assert mails(site) == []
+    changes = asyncio.run(site.get("/v1/events", changes="true"))
+    assert [each["run_id"] for each in changes if each["op"] == "partly_done"] == [partly.run_id]
+
+
 def test_a_group_is_not_rerun_without_its_count():
     site = failed_mails(["down"] * 5)
     Person(site.voter, *RUN, "")

@@ -142,11 +142,11 @@ def test_cancelled_work_runs_only_if_it_is_still_wanted(wanted, is_run, code):
 
 
 @stopped_or_skipped
-def test_partly_changes_nothing_and_its_advice_finishes_the_work(how):
+def test_partly_runs_nothing_and_its_advice_finishes_the_work(how):
     site = new_site()
     site.skip(1, 1) if how == "skipped" else stopped(site, site.launch(site.due(1)))
     before = asyncio.run(site.summary())
-    person = Person(site.voter, "p")
+    person = Person(site.voter, "p", *["the first half"] * (how != "skipped"))
     assert (person.code, pending(site), asyncio.run(site.summary())) == (1, set(), before)
     command = person.summary.partition("is partly done")[2].split("`")[1]
     assert asyncio.run(site.cli(command.replace("TEXT", "finished"))).code == 0
