@@ -1,6 +1,7 @@
 """Lists the groups of a task or schedule by the page, if there are too many to ask about them in turn."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from os.path import commonprefix
 from typing import Final
 
 from fencepost.cli.output import Bad, Table, Verbatim
@@ -10,11 +11,14 @@ from fencepost.cli.recover.run_details import shorten
 from fencepost.cli.recover.run_groups import work_of
 from fencepost.cli.recover.screens import Screen
 from fencepost.cli.recover.session import Session
+from fencepost.client.formatting import printable
 from fencepost.models.decisions import DecisionForm
 
 Group = Sequence[DecisionForm]
 
 GROUPS_PER_PAGE: Final = 10
+EXCERPT_CHARS: Final = 48
+"""With a short job ID, a row then fits in 80 columns, and a page in 24 lines."""
 _ANSWER: Final = "answer"
 _NEXT: Final = "next"
 
@@ -31,8 +35,12 @@ def page_through(session: Session, groups: Sequence[Group]) -> Iterator[Group]:
     for start in range(0, len(groups), GROUPS_PER_PAGE):
         page = dict(enumerate(groups[start : start + GROUPS_PER_PAGE], start + 1))
         dialog = session.dialog.about(Subject(n, group[0].name, None, None, None) for n, group in page.items())
-        rows = [(n, len(group), Verbatim(_summarize(group[0]))) for n, group in page.items()]
-        screen: Screen = [session.take_heading(), headline, Table(("#", "RUNS", "FIRST RUN"), rows)]
+        errors = {n: " then ".join(group[0].errors) for n, group in page.items()}
+        rows = [
+            (n, len(group), Verbatim(_label(group[0])), Verbatim(_excerpt(errors[n], errors.values())))
+            for n, group in page.items()
+        ]
+        screen: Screen = [session.take_heading(), headline, Table(("#", "RUNS", "FIRST", "ERROR"), rows)]
         choices = {_ANSWER: "open each of these groups in turn", SOME: "open only some of them"}
         if max(page) < len(groups):
             choices[_NEXT] = "leave these for later, and list the next groups"
@@ -44,5 +52,24 @@ def page_through(session: Session, groups: Sequence[Group]) -> Iterator[Group]:
             yield from (page[n] for n in sorted(dialog.pick() if choice == SOME else page))
 
 
-def _summarize(run: DecisionForm) -> str:
-    return shorten(f"{run.job_id or f'{run.schedule}, due {run.at}'}  {'; then: '.join(run.errors)}".rstrip())
+def _label(run: DecisionForm) -> str:
+    return shorten(run.job_id or f"{run.schedule}, due {run.at}")
+
+
+def _excerpt(error: str, errors: Iterable[str]) -> str:
+    """Shorten an error to its first word, and the place where it departs from the most similar of the others."""
+    if len(error) <= EXCERPT_CHARS:
+        return printable(error)
+    prefixes = (commonprefix([error, each]) for each in errors if each != error)  # noqa: RUF071 -- these are no paths
+    shared = max(prefixes, key=len, default="")
+    head = f"{error.partition(' ')[0][: EXCERPT_CHARS // 2]} ... "
+    room = EXCERPT_CHARS - len(head)
+    if len(shared) < room:
+        return printable(_cut(error, EXCERPT_CHARS))
+    # Begin with the word that differs, unless the difference is so far into it that it would be cut off.
+    start = max(shared.rfind(" ") + 1, len(shared) - room // 2)
+    return printable(head + _cut(error[start:], room))
+
+
+def _cut(text: str, limit: int) -> str:
+    return text if len(text) <= limit else f"{text[: limit - 3]}..."

@@ -24,6 +24,7 @@ from tests.support.recovering import (
     is_change,
     press_ctrl_c,
     problems_of_work,
+    render,
 )
 from tests.support.required import BANK, attest, chain, schedule, site_with
 
@@ -233,6 +234,14 @@ def test_many_groups_are_paged_and_never_merged():
     ]
     assert "29 runs failed" in person.summary
     assert mails(site) == [11]
+
+
+def test_a_page_of_groups_fits_a_terminal_and_shows_where_long_errors_differ():
+    paths = [f"/{verb}/mail" for verb in ("send", "mark-sent", *"abcdefghij")]
+    site = failed_mails([f"ConnectionError: {'retries exceeded, ' * 20}{path} {'and so on ' * 20}" for path in paths])
+    page = render(Person(site.voter, "", rows=24).questions[0])
+    assert [path for path in paths if path in page] == paths[:10]
+    assert len(page.splitlines()) <= 24
 
 
 def test_a_run_of_a_group_can_be_opened_to_read_its_whole_error():
