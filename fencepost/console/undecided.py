@@ -49,14 +49,18 @@ async def load_undecided(ctx: PageContext, status: StatusForm) -> Undecided:
     calls = [
         api.decisions(state="Quiesced", limit=MAX_ROWS, brief=True),
         api.decisions(state="Skipped", limit=MAX_ROWS, brief=True),
+        api.decisions(state="Unknown,Cancelling", limit=MAX_ROWS, brief=True),
         api.decisions(limit=1, brief=True),
     ]
     lists = await asyncio.gather(*(ctx.search(call, "after", fresh_s=REFRESH_S, version=version) for call in calls))
-    stopped, skipped, _ = lists
+    stopped, skipped, lost, _ = lists
+    # A schedule's skips are not offered while the run that blocked them may still be running.
+    unconfirmed = {each.name for each in lost.rows if each.cause == "unconfirmed"}
+    ready = [each for each in skipped.rows if not (each.cause == "blocked" and each.name in unconfirmed)]
     error = next((each.error for each in lists if each.error), None)
     return Undecided(
         stopped=[each for each in stopped.rows if each.cause == "interrupted"],
-        skipped=[each for each in skipped.rows if each.cause in {"blocked", "upstream_done"}],
+        skipped=[each for each in ready if each.cause in {"blocked", "upstream_done"}],
         has_items=any(each.rows for each in lists),
         is_complete=error is None and all(each.next_page is None for each in lists),
         error=error,
