@@ -377,7 +377,7 @@ async def test_the_overview_leads_to_a_confirmed_rerun_in_a_browser(width, dark)
         await window.click(".problem .btn:has-text('Rerun')")
         await window.wait_for_selector("text=Choose which runs to rerun")
         for error in (BOUNCE, BUSY, BOUNCE):  # without waiting for their previews
-            await window.locator("#choices").locator(f"text={error}").click()
+            await window.locator("#choices label", has_text=error).click()
         await window.wait_for_selector("text=Type 15 to confirm")
         await window.fill("[name=because]", "the server is back")
         await window.fill("[name=run_timeout]", "10m")
