@@ -26,8 +26,9 @@ def format_preview(found: MatchesForm, verb: str) -> Iterator[Part]:
     groups = count_errors(matches)
     numbered = [(n, each, each.run) for n, group in enumerate(groups, 1) for each in group.matches if each.run]
     hidden = () if len(groups) > 1 else ("GROUP",)
-    if rows := [(written_name(run), n, *run_row(run)[1:]) for n, each, run in numbered if each.refusal is None]:
-        yield Table((RUN_HEADINGS[0], "GROUP", *RUN_HEADINGS[1:]), rows, droppable=("TOOK",), hidden=hidden)
+    if rows := [(written_name(run), *run_row(run)[1:], n) for n, each, run in numbered if each.refusal is None]:
+        # Scripts read the other columns by position.
+        yield Table((*RUN_HEADINGS, "GROUP"), rows, droppable=("TOOK",), hidden=hidden)
     left = [each for each in matches if _needs_override(each)]
     if left:
         rows = [(written_name(run), n, run.run_id, _quote(error_of(m))) for n, m, run in numbered if _needs_override(m)]

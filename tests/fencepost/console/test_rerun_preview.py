@@ -124,7 +124,7 @@ async def test_a_preview_gives_each_jobs_group_and_its_id_as_it_was_written(comm
         await mail.add_failure(job_id, error)
     line = f"{command} --namespace demo --dry-run"
     text = await on_terminal(mail.work, line)
-    groups = dict(re.findall(r"demo/job:(to \S+) +(\d) ", text))
+    groups = dict(re.findall(r"(?ms)^demo/job:(to \S+) .*?  (\d) *$", text))
     assert groups == {"to ann@example.org": "1", "to bob@example.org": "1", "to zoë/2": "2"}
     assert f"group 2, 1 to {command.split()[0]}: {AFTER_SENDING}" in text
     assert "group 2 has demo/job:to zoë/2" in (await mail.work.cli(line)).err
