@@ -10,7 +10,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops.attempt_ops import RecordRollback
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.tables import schema
+from fencepost.runner.checkpoint.tables import change_events
 from fencepost.runner.checkpoint.tables.schema import OPEN
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 
@@ -20,7 +20,7 @@ _OPEN: Final = f"SELECT COUNT(*) FROM attempts WHERE {OPEN}"  # noqa: S608 -- a 
 _NEWEST: Final = (
     "SELECT at_ms, actor, evidence FROM events WHERE op = 'freeze' ORDER BY revision DESC, ordinal DESC LIMIT 1"
 )
-_ENDED: Final = f"SELECT at_ms FROM events WHERE {schema.CHANGES} AND op = 'unfreeze' AND revision > newest.revision ORDER BY revision LIMIT 1"  # noqa: S608 -- constants of this package
+_ENDED: Final = f"SELECT at_ms FROM events WHERE {change_events.CHANGES} AND op = 'unfreeze' AND revision > newest.revision ORDER BY revision LIMIT 1"  # noqa: S608 -- constants of this package
 _OVERLAPS_LAST_FREEZE: Final = (
     f"SELECT at_ms <= :last AND :first <= ({_ENDED}) FROM"  # noqa: S608 -- constants of this package
     " (SELECT revision, at_ms FROM events WHERE op = 'freeze' ORDER BY revision DESC LIMIT 1) AS newest"

@@ -177,7 +177,7 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
     restored_ms = None if head.restored_ms is None else min(head.restored_ms, op.to_ms)
     commit.head = replace(head, now_ms=op.to_ms, restored_ms=restored_ms, forgotten_ms=min(head.forgotten_ms, op.to_ms))
     commit.mark_changed("head")
-    # `schema.CHANGES` is frozen, so only this operation name is listed among the changes.
+    # `change_events.CHANGES` is frozen, so only this operation name is listed among the changes.
     commit.audit(replace(cause, op="accept_clock", fact=Fact("clock_rewound", until=detail["now"])))
     return OpResult("done", detail={**detail, "finished": True})
 

@@ -9,7 +9,7 @@ from msgspec.structs import astuple
 
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.credential_record import Credential
-from fencepost.runner.checkpoint.tables.schema import CHANGES
+from fencepost.runner.checkpoint.tables.change_events import CHANGES
 
 _COLUMNS: Final = ", ".join(Credential.__struct_fields__)
 _PUT: Final = (

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Event, Run, Schedule
+from fencepost.runner.checkpoint.tables.change_events import CHANGES
 from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
-from fencepost.runner.checkpoint.tables.schema import CHANGES, EXPIRING, FACT_NAME
+from fencepost.runner.checkpoint.tables.schema import EXPIRING, FACT_NAME
 
 RETENTION_MS: Final = 400 * 86_400_000
 """For events that belong to no run: a year, and time for its audit."""

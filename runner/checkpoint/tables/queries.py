@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
+from fencepost.runner.checkpoint.tables.change_events import CHANGES, LATER_CHANGES
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.payloads import decode_target, target_sql
@@ -41,20 +42,14 @@ from fencepost.runner.checkpoint.tables.rows import (
     schedule_of,
 )
 from fencepost.runner.checkpoint.tables.schema import (
-    CHANGES,
     HOLDING,
     IS_GLOBAL_RULE,
     IS_NAMESPACE_RULE,
     IS_RULE,
     IS_SCHEDULE,
-    JOB_CHANGES,
     NOT_JOB,
     OPEN,
-    PARTLY_DONE_NOTES,
     PENDING_BY_POOL,
-    REPLACEMENTS,
-    RESOLUTIONS,
-    RETRIES_NOW,
     RUNS_AFTER,
     SENDING,
     WATCHES_CLUSTER,
@@ -63,8 +58,6 @@ from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
-_LATER_CHANGES: Final = (REPLACEMENTS, RESOLUTIONS, RETRIES_NOW, JOB_CHANGES, PARTLY_DONE_NOTES)
-"""The changes that `CHANGES` misses. Each has its own index."""
 _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"
 _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if state not in ENDED)
@@ -437,7 +430,7 @@ def events(
     rows = db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit)).fetchall()
     key = None if run_id is None else run_key(run_id)
     if changes:
-        for later_kind in _LATER_CHANGES:
+        for later_kind in LATER_CHANGES:
             where, values = _where({"run_id": run_id}, (*older, (later_kind,)))
             rows += db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit))
     elif run_id is None or key is not None:
@@ -446,7 +439,7 @@ def events(
     found = [Event(*row) for row in sorted(rows, reverse=True)[: None if limit < 0 else limit]]
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
-        where, values = _where({"run_id": run_id}, (of_last, (f"({' OR '.join((CHANGES, *_LATER_CHANGES))})",)))
+        where, values = _where({"run_id": run_id}, (of_last, (f"({' OR '.join((CHANGES, *LATER_CHANGES))})",)))
         found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
     return found
 

@@ -8,6 +8,7 @@ from enum import IntEnum
 from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
+from fencepost.runner.checkpoint.tables import change_events
 from fencepost.runner.checkpoint.tables.schema_triggers import TRIGGERS
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
@@ -380,23 +381,6 @@ TARGET_ENDPOINT: Final = "json_extract(spec, '$.target.endpoint')"
 WILL_SEND: Final = f"({NOT_JOB} OR job_due_ms IS NOT NULL) AND {TARGET_ENDPOINT} IS NOT NULL"
 """SQL: the row is a schedule or a rule of webhooks, or a webhook job that has no run yet."""
 
-CHANGES: Final = (
-    # Test frequent operations first, because SQLite rebuilds the IN list for each row that reaches it.
-    "op != 'materialise' AND op != 'claim' AND op != 'admit' AND op != 'finish'"
-    " AND op IN ('accept_clock', 'acquire', 'add', 'apply', 'attest', 'backfill', 'cancel', 'delete', 'disable', 'drain', 'enable',"
-    " 'freeze', 'join', 'redeliver', 'replace', 'rerun', 'restore', 'revoke', 'rotate', 'trigger', 'undrain', 'unfreeze')"
-)
-"""SQL: the event records a requested change or a change of owner."""
-REPLACEMENTS: Final = "op = 'replace_voter'"
-"""SQL: the event records a disk replacement. `CHANGES` misses these, and is frozen because a released index uses it."""
-RESOLUTIONS: Final = "op = 'resolve'"
-"""SQL: the event records a resolution, which `CHANGES` misses too."""
-RETRIES_NOW: Final = "op = 'retry_now'"
-"""SQL: the event records that an operator ended a retry's wait; likewise."""
-PARTLY_DONE_NOTES: Final = "op = 'partly_done'"
-"""SQL: the event records that a run is partly done; likewise."""
-JOB_CHANGES: Final = "(op = 'cancel_job' OR op = 'reschedule_job')"
-"""SQL: the event records the cancellation or postponement of a job that had no run yet; likewise."""
 
 FACT_NAME: Final = "(json_extract(fact, '$.namespace') || '/' || json_extract(fact, '$.name'))"
 RESTORES: Final = "op = 'restore' AND run_id IS NULL"
@@ -593,12 +577,7 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_applies ON events ({FACT_NAME}, at_ms) WHERE op = 'apply'",
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     "CREATE INDEX events_of_undrains ON events (at_ms) WHERE op = 'undrain'",
-    f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
-    f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
-    f"CREATE INDEX events_of_resolutions ON events (revision, ordinal) WHERE {RESOLUTIONS}",
-    f"CREATE INDEX events_of_retries_now ON events (revision, ordinal) WHERE {RETRIES_NOW}",
-    f"CREATE INDEX events_of_job_changes ON events (revision, ordinal) WHERE {JOB_CHANGES}",
-    f"CREATE INDEX events_of_partly_done ON events (revision, ordinal) WHERE {PARTLY_DONE_NOTES}",
+    *change_events.INDEXES,
     f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
     f"CREATE INDEX events_expiring ON events (at_ms) WHERE {EXPIRING}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",

@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, routine_events
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
+from fencepost.runner.checkpoint.tables.change_events import CHANGES
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
-from fencepost.runner.checkpoint.tables.schema import CHANGES
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
 from tests.support.releases import fixtures_of
 from tests.upgrades import replay
