@@ -230,17 +230,17 @@ def needs_single_rerun(commit: Commit, run: Run) -> bool:
 
 
 def find_making_up_run(commit: Commit, run: Run) -> Run | None:
-    """Return a manual run that has made up for a run, by a later success with its period and its parameters.
+    """Return a manual run with a run's period and parameters that has since succeeded, or is unfinished.
 
-    Under `once` there is none, because such a success settles the run.
+    Under `once` there is none, because the permit decides between the two, and such a success settles the run.
     """
     db, schedule = commit.cache.db, commit.cache.schedule_of(run)  # a flush would evict the finished runs
     if run.is_job or run.is_notification or schedule.spec.once:
         return None
     # An omitted period gets its run only at its former time. The apply's warning may have been acted on before then.
     since_ms = 0 if run.reason == PERIOD_OMITTED else run.created_ms
-    successes = (each for each in nearby_runs.manual(db, run.schedule_id, since_ms) if each.is_success)
-    for manual in _runs(db, (each.run_id for each in successes if each.run_id != run.run_id)):
+    others = (each for each in nearby_runs.manual(db, run.schedule_id, since_ms) if each.run_id != run.run_id)
+    for manual in _runs(db, (each.run_id for each in others if each.is_success or each.state not in TERMINAL)):
         period = ManualPeriod(db, schedule, manual)
         has_period = period.has_calendar and period.may_do_work_of(period.time_of_run(run))
         if has_period and not have_other_params(db, run, manual):

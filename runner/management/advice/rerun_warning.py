@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.apply.follow_edit import current_target, edited
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.caution import CautionReasons
@@ -75,9 +76,10 @@ def explain_repeat_of_manual_run(commit: Commit, op: Rerun) -> Advice | None:
     manual = find_making_up_run(commit, run)
     if manual is None or check_rerun(commit, op) is not None:
         return None
+    result = "has succeeded in" if manual.state in TERMINAL else f"is {manual.state.value} for"
     return Advice(
-        f"manual run {manual.run_id} has succeeded in the same period, so this would probably repeat its work",
-        "if it has done this work, run {}; otherwise rerun with --succeeded (succeeded=True in Python)",
+        f"manual run {manual.run_id} {result} the same period, so this would probably repeat its work",
+        "once it has done this work, run {}; if it is other work, rerun with --succeeded (succeeded=True in Python)",
         f"fencepost resolve {run.run_id} --done --because TEXT",
     )
 

@@ -266,6 +266,20 @@ def test_a_rerun_after_a_manual_run_of_the_same_date_is_refused(is_dependant, op
     assert (shop.paid_until(0), shop.outstanding()) == ([0], [])
 
 
+def test_that_rerun_is_refused_while_the_manual_run_is_unfinished_and_accepted_once_it_has_failed():
+    shop = Shop()
+    shop.failing.add("pay")
+    shop.go_to(0, 10)
+    (failed,) = shop.outstanding()
+    shop.cli("trigger shop/pay")
+    with pytest.raises(fencepost.Refused, match="is Pending for the same period"):
+        shop.client.rerun(failed.run_id)
+    shop.failing.add("pay")
+    shop.go_to(0, 11)
+    shop.client.rerun(failed.run_id)
+    assert shop.paid_until(0) == [0]
+
+
 @pytest.mark.parametrize("way", ["override", "mark", "idempotent", "other parameters"])
 def test_that_rerun_is_accepted_if_it_is_deliberate_or_repeats_no_payment(way):
     shop = Shop(idempotent=way == "idempotent", retry={"attempts": 1}, params={"account": {"default": "all"}})
