@@ -1,6 +1,6 @@
 """The problems of a status on a terminal: one item for each incident, and then what to do."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -31,12 +31,14 @@ def describe_incidents(conditions: Sequence[Condition], errors: Mapping[str, str
     yield from (Warn(message) for _, message in summarize(filter(_is_note, conditions)))
 
 
-def describe_errors(conditions: Iterable[Condition], errors: Mapping[str, str]) -> list[str]:
+def describe_errors(conditions: Sequence[Condition], errors: Mapping[str, str]) -> list[str]:
     """Return a line for each of the first distinct errors of the conditions' runs. `errors` is keyed by run ID."""
+    # Such a condition has its error in its own sentence.
+    quoted = {errors.get(each.finding.run_id or "") for each in conditions if each.name == "task_failing"}
     names: dict[str, dict[str, None]] = {}
     for each in conditions:
         error = errors.get(each.finding.run_id or "")
-        if error and each.name != "task_failing":  # whose own sentence has the error
+        if error and error not in quoted:
             names.setdefault(error, {})[each.names] = None
     lines = [f"  Error of {abbreviate(list(work))}: {cell(error)}" for error, work in names.items()]
     return lines[:MAX_NAMED]
