@@ -25,7 +25,6 @@ from fencepost.cluster.errors import FailStop
 from fencepost.cluster.http.connection_pool import ConnectionPool
 from fencepost.cluster.http.load_limits import overloaded_problem
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, headers_too_large, malformed_request, unauthorized
-from fencepost.cluster.http.protocol_errors import ProtocolErrorLog
 from fencepost.log import LogThrottle, get_logger
 
 LINGER_S: Final = 2.0
@@ -56,6 +55,21 @@ UNREADABLE: Final = "malformed HTTP request: check the client at that address"
 _AIOHTTP_LOGGERS: Final = ("access", "client", "internal", "server", "web", "websocket")
 
 _log = get_logger("cluster.listener")
+SUPPRESS_S: Final = 3_600.0
+"""How long to suppress a repeated error from one address. Voters redial several times a second."""
+
+
+class ProtocolErrorLog:
+    """Logs clients' HTTP and TLS errors, suppressing recent repeats of the same error from the same address."""
+
+    def __init__(self, mono_s: Callable[[], float]) -> None:
+        self._mono_s = mono_s
+        self._throttle = LogThrottle(SUPPRESS_S)
+
+    def log_once(self, address: str, why: str) -> None:
+        """Log a client's error at most once per `SUPPRESS_S`."""
+        if self._throttle.allows(self._mono_s(), (address, why)):
+            _log.warning("client protocol error", caller=address, why=why)
 
 
 class GuardedServer(web.Server):

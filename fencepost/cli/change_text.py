@@ -5,7 +5,6 @@ from typing import Final, TypeGuard
 
 from msgspec import Struct, structs
 
-from fencepost.cli.attestation_text import describe_attestation
 from fencepost.cli.output import Bad, ByDestination, Good, LabeledCommand, Page, Part
 from fencepost.cli.resolution_text import format_resolved
 from fencepost.client.formatting import cell, plural
@@ -88,6 +87,10 @@ _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
     "queue_full": "queue_full: the schedule's queue is at its limit",
 }
+_LIMITS: Final = (
+    "An attestation neither cancels a permit nor undoes an effect, and it does not say whether the work was done."
+    " Only you vouch that work outside Fencepost has stopped."
+)
 
 
 def format_outcome(result: Result[Struct]) -> Page:
@@ -304,3 +307,20 @@ def redelivery_preview(preview: RedeliveryForm) -> Page:
         f"would omit {row.count} from {row.scheduled_for} to {row.scheduled_until}: the schedule has changed since"
         for row in preview.unclear
     ]
+
+
+def describe_attestation(value: Attested | IncarnationAttested | HostAttested) -> Iterator[Part]:
+    """Yield what was recorded, what that does not mean, and what was skipped meanwhile."""
+    attempts: Sequence[Attested | AttestedAttempt] = [value] if isinstance(value, Attested) else value.attested
+    subject = "An earlier request with this key recorded" if value.again else "Recorded"
+    yield Good(f"{subject} that {plural(len(attempts), 'attempt has', 'attempts have')} stopped.")
+    for each in attempts:
+        yield f"Run {each.run_id} is {each.run_state}, after attempt {each.attempt}."
+    for retired in value.retired if isinstance(value, HostAttested) else ():
+        yield f"The lost process of worker {retired.worker} can start no more work."
+    yield _LIMITS
+    for skipped in value.skipped or ():
+        count = plural(skipped.count, "occurrence")
+        yield f"Meanwhile, {skipped.schedule} skipped {count}, from {skipped.first} to {skipped.last}."
+    if value.skipped or any(each.run_state == "Quiesced" for each in attempts):
+        yield from ("", "`fencepost recover` takes you through the remaining steps. Or use these commands:")

@@ -36,8 +36,6 @@ from fencepost.doctor.kubernetes import check_kubernetes
 from fencepost.doctor.listeners import ipv6_text, loopback_problems, refused_peer_text, wrong_address_text
 from fencepost.doctor.local_worker import check_local_worker, is_unregistered
 from fencepost.doctor.pools import check_pools
-from fencepost.doctor.secrets import find_secret_problem
-from fencepost.doctor.stuck_slots import check_stuck_slots
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 from fencepost.models.cluster import StatusForm, WorkersForm
@@ -508,3 +506,28 @@ def _join_names(names: Iterable[str]) -> str:
     """Join one or more names as `a, b and c`."""
     *most, last = names
     return f"{', '.join(most)} and {last}" if most else last
+
+
+def find_secret_problem(probes: Mapping[str, Probe]) -> Check | None:
+    """Return a failed check if every address refuses the connection, or all that respond reject the token."""
+    rotate = f"rotate the secret, as in {cite('docs/jobs/production.md')}"
+    if all(each.outcome == "refused" for each in probes.values()):
+        fix = f"start those services and check the firewall; if their addresses have changed, {rotate}"
+        return "voters", "wrong", f"connection refused at {', '.join(probes)}: {fix}"
+    if {each.status for each in probes.values() if each.status} == {HTTPStatus.UNAUTHORIZED}:
+        fix = f"deploy the current value, or check `fencepost credentials` on a voter's host and {rotate}"
+        return "credentials", "wrong", f"the cluster rejects its token, which may be rotated or revoked: {fix}"
+    return None
+
+
+def check_stuck_slots(facts: WorkerFacts) -> Iterator[Check]:
+    """Yield a note for each worker with stuck tasks, or a failed check if they block a pool."""
+    for stuck in facts.stuck_slots:
+        examples = "; ".join(stuck.tasks[:3])
+        problem = f"stuck tasks hold {len(stuck.tasks)} of {stuck.slots} slots on {stuck.worker} ({examples})"
+        fix = f"restart the worker (see {cite('docs/jobs/retries-and-timeouts.md')})"
+        if stuck.blocked_pools:
+            pools = ", ".join(stuck.blocked_pools)
+            yield "stuck_slots", "wrong", f"{problem}, so it starts no task of pool {pools}: {fix}"
+        else:
+            yield "stuck_slots", "note", f"{problem}: {fix}"

@@ -1,31 +1,32 @@
 """Finds this host's configuration files and secrets, and gathers facts about each."""
 
+import asyncio
 import os
+import pwd
 import ssl
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
-from importlib.metadata import version
+from importlib.metadata import entry_points, version
 from pathlib import Path
 from typing import Final
 
 from fencepost.client import api
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
-from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
+from fencepost.cluster.storage.disk_identity import check_identity, lock_holder, read_identity, require_disk
 from fencepost.config.client_file import ClientSource, load_client
 from fencepost.config.files import NodeConfig, WorkerConfig, load_node, load_worker
-from fencepost.config.packaged import service_of
+from fencepost.config.packaged import service_of, service_user
 from fencepost.config.secret import ClientSecret, WorkerSecret, refuse_secret_as
 from fencepost.config.secret_source import SecretSource, find_secret
+from fencepost.config.tls import read_pem
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.voter_addresses import current_admission_urls, with_learned_addresses
 from fencepost.config.worker_variables import load_secret_worker
 from fencepost.doctor import host
-from fencepost.doctor.accounts import account_problems
-from fencepost.doctor.certificates import voter_tls, worker_tls
 from fencepost.doctor.console import collect_console_facts
 from fencepost.doctor.facts import (
     ClientFacts,
@@ -42,7 +43,10 @@ from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loo
 from fencepost.doctor.local_worker import find_local_worker
 from fencepost.doctor.probes import probe_all, probe_own_listener
 from fencepost.errors import InputError
+from fencepost.process.accounts import check_accounts, root_warnings
+from fencepost.process.certificates import load_voter_tls
 from fencepost.process.systemd import read_unit
+from fencepost.process.task_modules import GROUP
 from fencepost.provisioning.data_dirs import layout_problem
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 from fencepost.provisioning.voter_folders import names_after_growth
@@ -53,6 +57,10 @@ _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "consol
 """The first of these keys that a file has determines its kind."""
 _KUBERNETES_URL: Final = "https://kubernetes.default.svc"
 """Stands for any API server, so that an untrusted directory's kubeconfig is never loaded: it can run a program."""
+DAY_MS = 86_400_000
+
+TlsFacts = tuple[ssl.SSLContext | None, Mapping[str, int]]
+"""The client context, or None without TLS, and the days until each certificate expires, by holder."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -310,3 +318,72 @@ def _collect_worker_facts(file: Path, config: WorkerConfig, clocks: Clocks) -> W
         stopped=host.has_worker_stopped(config.data_dir),
         certificates=certificates,
     )
+
+
+def account_problems(file: Path, config: WorkerConfig) -> tuple[str | None, tuple[str, ...]]:
+    """Return the error and the warnings that the worker would report about its accounts at startup.
+
+    They depend on the worker's account, and `doctor` itself often runs as root.
+    """
+    uid, arguments = _running_worker(config) or (_expected_uid(file, config), [])
+    try:
+        check_accounts(config, uid)
+    except Unfit as error:
+        return str(error), ()
+    has_modules = any(each.startswith(b"--tasks") for each in arguments) or bool(entry_points(group=GROUP))
+    has_tasks = config.copies or has_modules if config.serves is None else "task" in config.serves
+    return None, tuple(root_warnings(config, uid, has_tasks=has_tasks))
+
+
+def _running_worker(config: WorkerConfig) -> tuple[int, list[bytes]] | None:
+    """Return the user ID and command line of the process that holds the data directory, if it is visible."""
+    with suppress(OSError):
+        if pid := lock_holder(config.data_dir):
+            process = Path("/proc", str(pid))
+            return process.stat().st_uid, (process / "cmdline").read_bytes().split(b"\0")
+    return None
+
+
+def _expected_uid(file: Path, config: WorkerConfig) -> int:
+    """Return the user ID of the worker's packaged service, else of its data directory's owner, else of this process."""
+    if (unit := service_of("worker", file)) is not None and (user := service_user(unit)) is not None:
+        with suppress(KeyError):
+            return int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
+    with suppress(OSError):
+        return config.data_dir.stat().st_uid
+    return os.geteuid()
+
+
+def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
+    """Return a voter's client TLS context and the days until its CA expires; raises Unfit for unusable files.
+
+    Issues a certificate in memory, on its own event loop. Returns (None, {}) without TLS.
+    """
+    tls = asyncio.run(load_voter_tls(config, now_ms))
+    if tls is None:
+        return None, {}
+    return tls.contexts.client, {"the CA": (tls.expiry_times_ms()["authority"] - now_ms()) // DAY_MS}
+
+
+def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
+    """Return a worker's client TLS context and its certificate's days left; raises Unfit for unusable files.
+
+    A secret's certificate may expire, because each start renews it in memory. The context then presents none.
+    """
+    if config.tls is None:
+        return None, {}
+    from fencepost.tls.authority import CertificateError, parse_certificates  # noqa: PLC0415 - only where there is TLS
+    from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
+
+    try:
+        contexts = TlsContexts(config.tls.ca)
+        if config.tls.pem is not None and parse_certificates(config.tls.pem)[0].ends_ms > now_ms():
+            contexts.load_certificate(config.tls.pem, b"")
+        if config.tls.certificate is None:
+            return contexts.client, {}
+        own = read_pem(config.tls.certificate, secret=True)
+        contexts.load_certificate(own, b"")
+        certificate = parse_certificates(own)[0]
+    except CertificateError as error:
+        raise Unfit(f"[tls] of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
+    return contexts.client, {certificate.name: (certificate.ends_ms - now_ms()) // DAY_MS}

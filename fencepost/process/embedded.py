@@ -3,12 +3,13 @@
 import asyncio
 import logging
 import os
+import subprocess
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
-from functools import partial
+from functools import cache, partial, wraps
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Final
+from typing import Any, Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
@@ -21,7 +22,6 @@ from fencepost.process.accounts import as_application_worker
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_shutdown import stop_scope
 from fencepost.process.other_systems import supported_tasks
-from fencepost.process.server_reloaders import pass_secrets_to_reloaders
 from fencepost.process.system import SystemClock
 from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.worker import errors
@@ -34,7 +34,7 @@ from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.shutdown_plan import Stopping
-from fencepost.worker.task import registered
+from fencepost.worker.task import CURRENT_RUN, registered
 from fencepost.worker.withheld_secrets import WITHHELD
 
 _USE_AN_INIT: Final = (
@@ -43,6 +43,8 @@ _USE_AN_INIT: Final = (
 )
 
 _log = get_logger("fencepost.embedded")
+_CHILD_MARKERS: Final = ("RUN_MAIN", "WERKZEUG_RUN_MAIN")
+"""The variables by which the reloaders of Django and Flask mark their child."""
 
 
 @asynccontextmanager
@@ -177,3 +179,27 @@ def _add_fallback_handler() -> None:
         logger.addHandler(handler)
         if logger.level == logging.NOTSET:
             logger.setLevel(logging.INFO)
+
+
+@cache
+def pass_secrets_to_reloaders() -> None:
+    """Wrap `subprocess.Popen` once, to give the withheld secrets to the child of a development server's reloader.
+
+    A reloader copies the environment after the application has started its worker.
+    """
+    start = subprocess.Popen.__init__
+
+    @wraps(start)
+    def start_with_secrets(*args: Any, **options: Any) -> None:  # noqa: ANN401 - forwarded
+        if _is_reloader_child(options.get("env") or {}):
+            options["env"] = {**WITHHELD.variables, **options["env"]}
+        start(*args, **options)
+
+    subprocess.Popen.__init__ = start_with_secrets  # type: ignore[method-assign]  # reloaders have no hook for this
+
+
+def _is_reloader_child(env: Mapping[str, str]) -> bool:
+    if CURRENT_RUN.get() is not None:
+        return False
+    names = set(env)  # `os.environb` refuses to look up a string
+    return any(marker in names and marker not in os.environ for marker in _CHILD_MARKERS)

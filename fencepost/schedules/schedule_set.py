@@ -1,22 +1,46 @@
 """Merges several schedule files, and schedules declared in Python, into one apply request."""
 
+import json
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from functools import partial, reduce
+from operator import getitem
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeAlias
 
 from msgspec import UNSET
 
+from fencepost.config.toml_file import TomlError, TomlFile
+from fencepost.config.toml_lines import Keys
 from fencepost.errors import InputError, InputErrors
 from fencepost.models.definitions import ApplyBody, SourceBody
-from fencepost.schedules.declared_file import Declared, DeclaredFile
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_file import convert_schedules, load_schedules
 
 _DESCRIPTOR_FOLDERS: Final = frozenset(map(Path, ("/dev", "/dev/fd", "/proc/self/fd")))
 """`/dev/stdin` is a regular file if the shell has redirected one to it."""
+Declared: TypeAlias = Sequence[tuple[Path, int, dict[str, Any]]]
+"""The source file, line and `[[schedule]]` table of each declaration."""
+
+
+class DeclaredFile(TomlFile):
+    """Presents schedules declared in Python as a file without text, so that they get the same checks and messages."""
+
+    def __init__(self, declared: Declared) -> None:
+        """`declared` must not be empty."""
+        super().__init__(declared[0][0], "", {"schedule": [table for _, _, table in declared]})
+        self._declared = declared
+
+    def literal(self, keys: Keys) -> str:
+        """Return a number or boolean as TOML would spell it."""
+        table: Any = self.table
+        return json.dumps(reduce(getitem, keys, table))
+
+    def error_at(self, keys: Keys, message: str) -> TomlError:
+        """Return an error at the declaration that contains a key path."""
+        path, line, _ = self._declared[int(keys[1])]
+        return TomlError(path, line, message, keys)
 
 
 def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow_empty: bool = False) -> ApplyBody:

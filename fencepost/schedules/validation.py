@@ -1,18 +1,23 @@
 """The checks of `fencepost validate` that follow loading: dependencies, references and next occurrences."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from datetime import datetime
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
+from typing import Final, TypeVar, cast
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from fencepost.errors import InputError
 from fencepost.models.definitions import ApplyBody
+from fencepost.models.once import Per
 from fencepost.models.schedules import ShiftFields
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, check_timing, next_run, occurrences, timing_of
+from fencepost.runner.calendar.due_twice import DueTwice, find_due_twice
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.shifting import moved_ms
+from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.definitions.notify import rule_spec
@@ -22,10 +27,12 @@ from fencepost.runner.management.definitions.schedule import calendar_warnings, 
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.due_times import without_skips
 from fencepost.runner.planning.moves import Placed, place
-from fencepost.runner.schedule_spec import After, FullName, Manual, Moves, ScheduleSpec
+from fencepost.runner.schedule_spec import After, Every, FullName, Manual, Moves, ScheduleSpec, counts_from_apply
 from fencepost.schedules.frequency import describe_frequency
-from fencepost.schedules.once_checks import check_once
 from fencepost.worker.protocol.kinds import endpoint_of
+
+T = TypeVar("T")
+_SHORTEST_DAYS: Final[Mapping[Per, int]] = {"day": 1, "week": 7, "month": 28, "quarter": 90, "year": 365}
 
 
 class NextOccurrence(ShiftFields, frozen=True):
@@ -82,11 +89,16 @@ def validate(body: ApplyBody, now_ms: int) -> tuple[Report, list[str]]:
 def _definition_notes(body: ApplyBody, specs: Sequence[ScheduleSpec], now_ms: int) -> list[str]:
     """Return the notes that a cluster without schedules would give on valid definitions."""
     steps = collect_notes([*specs, *map(rule_spec, body.notify)], {}, now_ms, [each.name for each in body.calendars])
+    return _finish(steps)
+
+
+def _finish(steps: Generator[None, object, T]) -> T:
+    """Run at once a search that the owner runs in steps."""
     try:
         while True:
             next(steps)
     except StopIteration as end:
-        return list(end.value)
+        return cast("T", end.value)
 
 
 def _with_required(row: NextOccurrence, spec: ScheduleSpec, by_name: Mapping[FullName, ScheduleSpec]) -> NextOccurrence:
@@ -166,3 +178,37 @@ def _references(body: ApplyBody) -> Iterator[str]:
         yield f"pool {rule.pool}"
         if rule.endpoint:
             yield f"endpoint {rule.storage_namespace}/{rule.endpoint.rpartition('/')[2]}"
+
+
+def check_once(specs: Sequence[ScheduleSpec], now_ms: int) -> None:
+    """Raise `InputError` for a shared `id`, or a schedule that is due twice in a period. `after` must have no cycle."""
+    declared = {spec.full_name: spec for spec in specs}
+    owners: dict[tuple[str, str], ScheduleSpec] = {}
+    search = cache(_find_due_twice)  # for this call only
+    for spec in specs:
+        if not spec.once:
+            continue
+        owner = owners.setdefault((spec.namespace, spec.once.id), spec)
+        if owner is not spec:
+            raise InputError(
+                f'schedule {spec.qualified_name}: {owner.qualified_name} has the same `once` id, "{spec.once.id}";'
+                " give each its own id"
+            )
+        root = _root_of(spec, declared)
+        if root is not None and (found := search(timing_of(root, now_ms // 1000 * 1000), spec.once.per, now_ms)):
+            upstream = None if root is spec else root.qualified_name
+            raise InputError(f"schedule {spec.qualified_name}: {found.describe(upstream)}")
+
+
+def _root_of(spec: ScheduleSpec, declared: Mapping[FullName, ScheduleSpec]) -> ScheduleSpec | None:
+    if not isinstance(spec.trigger, After):
+        return spec
+    upstream = declared.get((spec.namespace, spec.trigger.schedule))
+    return None if upstream is None else _root_of(upstream, declared)
+
+
+def _find_due_twice(timing: Timing, per: Per, now_ms: int) -> DueTwice | None:
+    is_too_short = isinstance(timing.trigger, Every) and timing.trigger.interval_s < _SHORTEST_DAYS[per] * DAY_S
+    if counts_from_apply(timing.trigger) and not is_too_short:
+        return None  # the answer depends on when it was applied
+    return _finish(find_due_twice(timing, per, now_ms))

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from contracts.generator.management_operations import OPERATIONS
-from fencepost.client.decoding import decode
+from fencepost.client.results import decode
 from tests.contracts import incident_requests, recovery_scenarios
 from tests.contracts.management_rig import Rig, served, serving
 from tests.support.incident import build_incident

@@ -5,7 +5,7 @@ from typing import Annotated, Literal, Union, get_args, get_origin
 
 import msgspec
 
-from fencepost.client.decoding import decode
+from fencepost.client.results import decode
 
 
 def complete(model, partial):

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from copy import copy as shallow_copy
+from math import inf
 from types import TracebackType
 from typing import Final, NamedTuple, Self, TypeVar
 
@@ -18,7 +19,6 @@ from fencepost.failover.selector import Abandoned
 from fencepost.tls.faults import describe_tls_error
 from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
-from fencepost.worker.admission.connect_timeout import TIMEOUTS_S, ConnectTimeout
 from fencepost.worker.admission.owner_finder import OwnerFinder
 from fencepost.worker.admission.poll_replies import is_from_old_owner, read_answers, read_poll_reply
 from fencepost.worker.engine.address_filter import unfiltered_resolver
@@ -53,6 +53,37 @@ _MAX_DETAIL_CHARS: Final = 400
 
 
 T = TypeVar("T")
+CONNECT_TIMEOUTS_S: Final = (2.0, 2.0, 4.0, 8.0)
+"""By the number of recent timeouts. One is expected when a voter's host fails. Voters allow a handshake 10 s."""
+STARTUP_TIMEOUT_S: Final = 1.0
+"""Until the first timeout of a starting worker, which cannot know yet which of several voters hangs."""
+RECENT_TIMEOUT_S: Final = 300.0
+
+
+class ConnectTimeout:
+    """The wait for a connection and its TLS handshake. It is short, to skip a failed voter, and grows with timeouts.
+
+    A host that is short of CPU would otherwise abandon every handshake half done, and the retries would keep it
+    overloaded. A success does not reset the timeout, because the next handshake is likely to take as long.
+    """
+
+    def __init__(self) -> None:
+        self._count, self._last_mono_s = 0, -inf
+
+    def seconds(self, mono_s: float, *, is_starting: bool) -> float:
+        if is_starting and self._last_mono_s == -inf:
+            return STARTUP_TIMEOUT_S
+        return CONNECT_TIMEOUTS_S[min(self._recent_count(mono_s), len(CONNECT_TIMEOUTS_S) - 1)]
+
+    def record_timeout(self, mono_s: float) -> None:
+        self._count, self._last_mono_s = self._recent_count(mono_s) + 1, mono_s
+
+    def record_no_owner(self) -> None:
+        """Reset the timeout: during an election, waiting longer for failed voters only delays finding the winner."""
+        self._count = 0
+
+    def _recent_count(self, mono_s: float) -> int:
+        return self._count if mono_s - self._last_mono_s < RECENT_TIMEOUT_S else 0
 
 
 class Response(NamedTuple):
@@ -269,10 +300,12 @@ class HttpAdmission:
         loop = asyncio.get_running_loop()
         is_choosing = self._finder.is_starting and len(self._finder.selector.urls) > 1
         connect_s = self._connect_timeout.seconds(loop.time(), is_starting=is_choosing)
-        extra_s = max(connect_s - TIMEOUTS_S[0], 0.0)  # only for connecting: a hung owner is not awaited any longer
+        extra_s = max(
+            connect_s - CONNECT_TIMEOUTS_S[0], 0.0
+        )  # only for connecting: a hung owner is not awaited any longer
         limits = aiohttp.ClientTimeout(
             total=timeout_s + extra_s,
-            sock_connect=TIMEOUTS_S[-1] if is_probe else connect_s,
+            sock_connect=CONNECT_TIMEOUTS_S[-1] if is_probe else connect_s,
             sock_read=timeout_s if extra_s else None,
         )
         token = self._token

@@ -37,7 +37,7 @@ _MARK: Final = "_fencepost_tracker"
 """Set on every thread that a task starts: the tracker if the thread is tracked, otherwise None."""
 _INSTALLED: Final = ("/site-packages/", "/dist-packages/")
 _FORWARDERS: Final = (
-    *("asyncio.", "wrapt.", "fencepost.process.server_reloaders", __name__),
+    *("asyncio.", "wrapt.", "fencepost.process.embedded", __name__),
     *("sentry_sdk.integrations.", "sentry_sdk.utils", "opentelemetry.instrumentation.", "ddtrace.contrib."),
 )
 """Modules that start work on their caller's behalf. The rest of a tracing library starts its own permanent threads."""

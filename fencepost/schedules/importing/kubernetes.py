@@ -1,8 +1,10 @@
 """Translates Kubernetes CronJobs. Pure."""
 
 import re
-from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Final
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from hashlib import sha256
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -23,7 +25,6 @@ from fencepost.schedules.importing.job import (
 from fencepost.schedules.importing.kubernetes_fields import review_fields
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
 from fencepost.schedules.importing.pod_template import pod_target
-from fencepost.schedules.importing.secret_names import SecretKey, SecretNames
 from fencepost.schedules.importing.secret_variables import is_secret
 from fencepost.worker.protocol import CommandTarget, SecretName, Value
 from fencepost.worker.protocol.targets import PodTarget
@@ -39,6 +40,37 @@ _Count = Annotated[int, Meta(ge=0, le=1 << 40)]
 _OVERLAP: Final[dict[str, Overlap]] = {"Allow": "allow", "Forbid": "queue_one", "Replace": "cancel_previous"}
 _SERVICE_VARIABLE: Final = re.compile(r"_SERVICE_HOST$|_PORT(_|$)")
 _REFERENCE: Final = re.compile(r"\$(\$|\(([-._a-zA-Z0-9]+)\))")
+_MAX_CHARS: Final = 64
+_DIGEST_CHARS: Final = 12
+_NOT_IN_A_NAME: Final = re.compile(r"[^a-z0-9._-]+")
+
+
+class SecretKey(NamedTuple):
+    """One key of a Kubernetes Secret, as read by a schedule in the Fencepost namespace `namespace`."""
+
+    namespace: str
+    kubernetes_namespace: str
+    secret: str
+    key: str
+
+    @property
+    def short_name(self) -> str:
+        """`SECRET.KEY` as a valid name. It loses the Kubernetes namespace, the case and any excess length."""
+        return _NOT_IN_A_NAME.sub("-", f"{self.secret}.{self.key}".lower())[:_MAX_CHARS].strip("._-")
+
+
+class SecretNames:
+    """Names a secret file for each key of one import. No two keys share one, and their order does not matter."""
+
+    def __init__(self, keys: Iterable[SecretKey]) -> None:
+        self._uses = Counter((each.namespace, each.short_name) for each in set(keys))
+
+    def name_of(self, key: SecretKey) -> str:
+        """Return the key's short name, ending in a hash of its origin if another key has the same one."""
+        if self._uses[key.namespace, key.short_name] <= 1:
+            return key.short_name
+        digest = sha256(ascii((key.kubernetes_namespace, key.secret, key.key)).encode()).hexdigest()
+        return f"{key.short_name[: _MAX_CHARS - _DIGEST_CHARS - 1]}-{digest[:_DIGEST_CHARS]}"
 
 
 class _Key(Struct):

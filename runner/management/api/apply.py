@@ -16,6 +16,7 @@ from fencepost.models.definitions import ApplyBody, Caution, PreviewForm
 from fencepost.models.jobs import BASE64_NOT_DECODED
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.calendar.zone_cutover import first_offsets
 from fencepost.runner.checkpoint.apply.idempotency import lost_result_reason
 from fencepost.runner.checkpoint.apply.schedules import ApplyPlan
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -34,7 +35,6 @@ from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, NewId, ReadContext
-from fencepost.runner.management.api.zone_pins import with_zone_offsets
 from fencepost.runner.management.definitions.base64_arguments import find_base64_problem
 from fencepost.runner.management.deployment.context import ApplyRequest, State
 from fencepost.runner.management.deployment.preview import build_preview, check_listing_names
@@ -42,6 +42,7 @@ from fencepost.runner.management.deployment.report import Refusal, Report
 from fencepost.runner.management.deployment.review import pause_before_check, review_apply
 from fencepost.runner.management.deployment.validation import build_operation
 from fencepost.runner.management.deployment.wording import describe_cautions
+from fencepost.runner.schedule_spec import After
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
 
@@ -164,3 +165,15 @@ def _advise(report: Report | None, commit: Commit, result: Mapping[str, Any]) ->
         "definition_notes": [] if report is None else report.notes(offer_now),
     }
     return {name: value for name, value in fields.items() if value}
+
+
+def with_zone_offsets(op: Apply, now_ms: int) -> Sliced[Apply]:
+    """Return the apply with the offsets that the state machine needs for the dates of `once`, yielding between zones."""
+    declaring = [spec for spec in op.schedules if spec.once]
+    # A dependant has the local time of its chain's first schedule.
+    has_dependant = any(isinstance(spec.trigger, After) for spec in declaring)
+    offsets = {}
+    for zone in sorted({spec.timezone for spec in (op.schedules if has_dependant else declaring)} - {"UTC"}):
+        offsets[zone] = first_offsets(zone, now_ms)
+        yield
+    return replace(op, zone_offsets=offsets) if offsets else op

@@ -15,7 +15,7 @@ from fencepost.models.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.models.restored import RestoredForm
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.checkpoint.tables.slices import Sliced, batches
 from fencepost.runner.management.advice.outstanding import with_outstanding
 from fencepost.runner.management.advice.restored_work import RestoredSearch
 from fencepost.runner.management.api import late as late_work
@@ -31,6 +31,7 @@ from fencepost.runner.management.api.metrics import (
 )
 from fencepost.runner.management.api.outstanding_params import with_params
 from fencepost.runner.management.api.parameters import decode_query
+from fencepost.runner.management.api.permissions import visible_error
 from fencepost.runner.management.api.pool_load import scan_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.retrying import with_retrying
@@ -44,7 +45,6 @@ from fencepost.runner.management.api.status import (
     with_schedules,
     with_unresolved,
 )
-from fencepost.runner.management.api.status_errors import scan_errors
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
@@ -197,3 +197,18 @@ async def get_readyz(management: Management, _: Request) -> Reply:
         assert status.leader is not None
         return json_reply(Ready(ready=True, leader=status.leader))
     return Reply(UNAVAILABLE, json_reply(NotReady(ready=False, leader=status.leader, why=why)).body)
+
+
+def scan_errors(form: StatusForm, principal: Principal) -> Sliced[StatusForm]:
+    """Add the errors of the failed runs that a status names, if the principal may read them."""
+    run_ids = {schedule.run_id for schedule in form.troubled}
+    run_ids.update(jobs.run_id for jobs in form.unsuccessful_jobs)
+    run_ids.update(group.latest.run_id for group in form.outstanding_groups)
+    errors = {}
+    for batch in batches(sorted(filter(None, run_ids))):
+        db = yield
+        for run_id in batch:
+            run = queries.run(db, run_id)
+            if run is not None and (error := visible_error(db, principal, run)):
+                errors[run_id] = error
+    return replace(form, errors=errors)

@@ -1,7 +1,7 @@
 """Entry points of the management API: the listener, relayed requests and standard input."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -13,10 +13,12 @@ from fencepost.cluster.http.listener import Reply, Request, Route
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
+from fencepost.models.min_version import MIN_VERSION_PARAMETER
 from fencepost.runner.authorization import JOIN, MANAGEMENT
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.management.api import declared, probes, rewind
 from fencepost.runner.management.api.backup import get_backup
-from fencepost.runner.management.api.client_version import checking_min_version
+from fencepost.runner.management.api.parameters import bad_request
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources import (
     bulk,
@@ -228,3 +230,21 @@ def _parse_query(text: str) -> dict[str, str]:
     if len(query) != len(pairs):
         raise Problem(400, "Bad Request", "A query parameter is given twice.", "not_done")
     return query
+
+
+def checking_min_version(route: Route) -> Route:
+    """Return the route, made to check `min_version` and remove it, so that it is neither relayed nor part of a digest."""
+
+    async def handle(request: Request) -> Reply:
+        query = dict(request.query)
+        needed = query.pop(MIN_VERSION_PARAMETER, None)
+        if needed is None:
+            return await route.handler(request)
+        if needed not in map(str, range(1, VERSION + 1)):
+            raise bad_request(
+                f"The client needs cluster version {needed[:20]!r}, and this voter supports {VERSION}; upgrade the"
+                " voters, or use the client of their release."
+            )
+        return await route.handler(replace(request, query=query))
+
+    return replace(route, handler=handle)

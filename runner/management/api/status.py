@@ -1,6 +1,7 @@
 """Builds a voter's status and worker responses."""
 
 import sqlite3
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -28,25 +29,28 @@ from fencepost.models.cluster import (
     WorkersForm,
 )
 from fencepost.models.common import MAX_LISTED
-from fencepost.models.conditions import PausedForm, UntrackedPodForm
+from fencepost.models.conditions import PausedForm, UnappliedForm, UntrackedPodForm
+from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
-from fencepost.runner.checkpoint.tables import alerts, queries
+from fencepost.runner.checkpoint.tables import alerts, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import measurements
 from fencepost.runner.management.api.permissions import may_access, may_read_output
-from fencepost.runner.management.api.ports import Owner
+from fencepost.runner.management.api.ports import Contact, Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
-from fencepost.runner.management.api.unapplied import unapplied_forms
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
+from fencepost.runner.schedule_spec import FullName
+from fencepost.runner.workers.registry import credential_of
+from fencepost.worker.protocol.declarations import MAX_CHECKED, Declarations
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -376,3 +380,34 @@ def with_schedules(form: StatusForm, unhealthy: Iterable[TroubledForm], pauses: 
     cap = _ListCap(MAX_LISTED, {*form.truncated})
     troubled, paused = cap.first("troubled", unhealthy), cap.first("paused", pauses)
     return replace(form, troubled=troubled, paused=paused, truncated=sorted(cap.truncated))
+
+
+def unapplied_forms(db: sqlite3.Connection, connected: Iterable[Contact]) -> Iterator[UnappliedForm]:
+    """Yield each namespace that lacks schedules which workers' code declares.
+
+    A name that was renamed or deleted has been applied. A worker that still declares it merely runs older code.
+    """
+    modules_by_name = dict(islice(_rolled_out(connected), MAX_CHECKED))
+    missing = defaultdict[str, list[str]](list)
+    for namespace, name in sorted(schedule_lists.never_used(db, modules_by_name)):
+        missing[namespace].append(name)
+    for namespace, names in missing.items():
+        yield UnappliedForm(namespace, len(names), names[:MAX_NAMED], [*modules_by_name[namespace, names[0]]])
+
+
+def _rolled_out(connected: Iterable[Contact]) -> Iterator[tuple[FullName, tuple[str, ...]]]:
+    """Yield the names that all workers of a credential declare, each with its modules.
+
+    While those workers disagree, a deployment is under way, and its apply may be its last step.
+    """
+    versions = defaultdict[tuple[str, frozenset[str] | None], set[Declarations]](set)
+    for worker in connected:
+        versions[credential_of(worker.name), worker.namespaces].add(worker.declared)
+    # A thousand hosts with a credential each usually run the same code.
+    distinct = dict.fromkeys((frozenset(each), namespaces) for (_, namespaces), each in versions.items())
+    for declarations, namespaces in distinct:
+        modules = max(each.modules for each in declarations)
+        for schedule in sorted(set.intersection(*(set(each.schedules) for each in declarations))):
+            namespace, _, name = schedule.partition("/")
+            if namespaces is None or namespace in namespaces:
+                yield (namespace, name), modules

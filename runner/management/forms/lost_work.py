@@ -1,18 +1,22 @@
 """What is known about work whose worker was lost. It selects advice and delays pages, and never changes a state."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
 from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED, PROVED_STOPPED
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
-from fencepost.runner.management.forms.older_reports import says_never_launched
 from fencepost.runner.workers.liveness import is_restored
 
 REVIEW_MS: Final = 15 * 60_000
 """How long after an attestation its runs do not page. The attester knows of them, and needs time to check their effects."""
+_NEVER_LAUNCHED: Final = re.compile(
+    r"(?:^|; before that: )(?:reserved_only:|consumed_without_receipt; the task was never called)"
+)
 
 
 def is_reported_unlaunched(attempt: Attempt) -> bool:
@@ -41,3 +45,11 @@ def is_under_review(attempts: Sequence[Attempt], now_ms: int) -> bool:
     last = attempts[-1]
     is_by_person = was_attested(last) and last.reason not in {PROVED_STOPPED, PROCESS_EXITED}
     return is_by_person and last.ended_ms is not None and now_ms - last.ended_ms < REVIEW_MS
+
+
+def says_never_launched(report: Fact) -> bool:
+    """Return whether a restarted worker described a ledger row that precedes the launch.
+
+    Workers before 0.10.0, and cluster versions before 10, record that in no field.
+    """
+    return report.code in {"lost", "quiet"} and _NEVER_LAUNCHED.search(report.message or "") is not None

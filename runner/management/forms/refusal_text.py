@@ -16,7 +16,6 @@ from fencepost.runner.checkpoint.limits import MAX_CHAIN, MAX_WAITING
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.deployment_text import explain_deployment_refusal
 from fencepost.runner.management.forms.fact_text import report_sentence
-from fencepost.runner.management.forms.outdated import explain_outdated
 from fencepost.runner.management.forms.param_text import describe_param_error
 from fencepost.runner.params import ParamError
 from fencepost.worker.protocol.history import ROLLBACK_RECOVERY
@@ -293,6 +292,36 @@ _NOTES: Final = {
     "already_pruned": "earlier steps of this apply pruned {} definitions, which applying them again restores",
     "runs_after": "it runs after {}, which would be pruned",
 }
+_OUTDATING_CHANGES: Final = {
+    "attempt": "this work has had another attempt, or one was requested, since it was printed",
+    "resolution": "this work of {} has been resolved, or its resolution changed, since it was printed",
+    "edit": "{} has been created, edited or revived since it was printed",
+    "removal": "{} has been removed since it was printed",
+    "same_period": "since it was printed, {} has had a run for the same period at its old or new time",
+    "manual_run": "a manual run of {} has been triggered, attempted or resolved since it was printed",
+    "occurrence": "a scheduled run of {} has succeeded since it was printed, and may have done this work",
+    "pruned": "history of {} has been deleted since it was printed, and may have included this work",
+    "restore": "the cluster has been restored from a backup since it was printed",
+    "unknown_mark": "its mark is not from this cluster's history",
+}
+_SEE_CURRENT_ADVICE: Final = "for the current advice, see {}"
+
+
+def explain_outdated(detail: Mapping[str, Any]) -> Advice:
+    """Say what has outdated a mark, and where the current advice is. Never suggest the command without its mark."""
+    change = _OUTDATING_CHANGES.get(detail.get("change", ""), "its work has changed since it was printed")
+    summary = f"the command is out of date: {change.format(detail.get('changed_schedule', 'a schedule'))}"
+    if "from" in detail:
+        return Advice(
+            summary,
+            _SEE_CURRENT_ADVICE,
+            f"fencepost why {detail['schedule']} --from {detail['from']} --to {detail['to']}",
+        )
+    if "run_id" in detail:
+        return Advice(summary, _SEE_CURRENT_ADVICE, f"fencepost show {detail['run_id']}")
+    return Advice(
+        summary, f"{_SEE_CURRENT_ADVICE} or `fencepost show RUN`", "fencepost status"
+    )  # for many runs of a bulk rerun
 
 
 def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:

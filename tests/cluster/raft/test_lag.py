@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.cluster.raft.lag import Lag
+from fencepost.cluster.raft.peers import Lag
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from fencepost.worker.admission.abandoned_offers import _command_for
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS, is_abandoned_offer
 from fencepost.worker.ledger.row import DiscardOffer, Fence, Reserve
-from fencepost.worker.offered_invocation import _NOT_CLAIMED
 from fencepost.worker.protocol import Answer
+from fencepost.worker.reserved_offers import _NOT_CLAIMED
 from tests.explore.search.contact import contact
 from tests.explore.search.state import NONE, State, Task
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, incarnation_index

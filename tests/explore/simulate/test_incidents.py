@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost import conditions
-from fencepost.cluster.raft.lag import Lag
+from fencepost.cluster.raft.peers import Lag
 from fencepost.conditions import voters
 from tests.explore.simulate.plan import Action, Plan, incident_plan
 from tests.explore.simulate.quiet import logs_silenced

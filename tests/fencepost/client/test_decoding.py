@@ -7,8 +7,7 @@ import msgspec
 import pytest
 
 from fencepost.client import api
-from fencepost.client.decoding import decode
-from fencepost.client.results import Result, UnexpectedResponse
+from fencepost.client.results import Result, UnexpectedResponse, decode
 from fencepost.models import cluster, common, credentials, definitions, deliveries, recovery, runs, schedules
 from fencepost.models.cluster import StatusForm
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm

@@ -7,7 +7,7 @@ from html import unescape
 import pytest
 from msgspec.structs import replace
 
-from fencepost.client.decoding import decode
+from fencepost.client.results import decode
 from fencepost.console.actions import ACTIONS
 from fencepost.console.timeline import timeline, typical_duration
 from fencepost.models.runs import RunForm, RunMoved, ShowForm

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
-from fencepost.client.decoding import decode
+from fencepost.client.results import decode
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster, trigger_and_admit

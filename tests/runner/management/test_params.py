@@ -8,7 +8,7 @@ import jsonschema
 import pytest
 
 from fencepost.cli import output, run_details_text
-from fencepost.client.decoding import decode
+from fencepost.client.results import decode
 from fencepost.models.params import Param
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.tables import queries

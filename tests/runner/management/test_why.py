@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
-from fencepost.client.decoding import decode
+from fencepost.client.results import decode
 from fencepost.console.timeline import timeline
 from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import ScheduleForm, WhyForm

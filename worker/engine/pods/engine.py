@@ -1,23 +1,24 @@
 """Creates gated pods and reattaches to them. A gated pod cannot run, so creating one is always safe to repeat."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from math import inf
 from pathlib import Path
 from typing import Any, Final, Self
 
+from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.cache import PodCache, retry_delays
-from fencepost.worker.engine.pods.evidence import is_running
+from fencepost.worker.engine.pods.evidence import Unproven, assess, is_running
 from fencepost.worker.engine.pods.job import PodContext, PodJob
 from fencepost.worker.engine.pods.log_copy import LogCopy
 from fencepost.worker.engine.pods.logs import LogBudget, PodLog
 from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation, worker_label
 from fencepost.worker.engine.pods.model import AttemptKey, Pod
-from fencepost.worker.engine.pods.nodes import NodeMonitor
 from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
 from fencepost.worker.engine.pods.status_text import describe
 from fencepost.worker.engine.pods.waits import WaitMonitor
@@ -29,6 +30,46 @@ from fencepost.worker.timing import Timing
 
 _CREATE_TIMEOUT_S: Final = 30.0  # half of a permit's lifetime; the rest is for lifting the gate
 _MAX_CREATIONS: Final = 8
+_NODE_INTERVAL_S: Final = 5.0
+_NODES_REJECTED_S: Final = 300.0
+
+_log = get_logger("worker.pods")
+
+
+class NodeMonitor:
+    """Sets `is_node_out_of_service` on cached pods. It reads a node only if a pod on it is `Unproven`.
+
+    The `out-of-service` taint is evidence only: anyone can set it.
+    """
+
+    def __init__(self, api: PodApi, cache: PodCache) -> None:
+        self._api, self._cache = api, cache
+        self._was_rejected = False
+
+    async def run(self) -> None:
+        """Call `step` periodically until cancelled, and rarely while the worker may not read nodes."""
+        while True:
+            await asyncio.sleep(_NODE_INTERVAL_S)
+            try:
+                await self.step()
+            except ApiError as error:
+                if error.is_rejection:
+                    if not self._was_rejected:
+                        _log.warning("pod_nodes_unreadable", why=str(error))
+                    self._was_rejected = True
+                    await asyncio.sleep(_NODES_REJECTED_S)
+
+    async def step(self) -> None:
+        """Read the node of each pod whose state proves nothing, once per node. Raises ApiError."""
+        by_node = defaultdict[str, list[AttemptKey]](list)
+        for key, pod in self._cache.pods.items():
+            if not pod.is_node_out_of_service and isinstance(assess(pod), Unproven):
+                by_node[pod.spec.node_name].append(key)
+        for name, keys in by_node.items():
+            node = await self._api.get_node(name)
+            if node is not None and node.is_out_of_service:
+                for key in keys:
+                    self._cache.mark_node_out_of_service(key)
 
 
 class PodEngine:

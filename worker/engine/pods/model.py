@@ -161,7 +161,7 @@ class Node(Resource, frozen=True):
 
 
 class Pod(Resource, frozen=True):
-    """One version of a pod. `wait_cause` and `is_node_out_of_service` are not API fields; see `waits` and `nodes`."""
+    """One version of a pod. `wait_cause` and `is_node_out_of_service` are not API fields; see `waits` and `engine`."""
 
     metadata: Metadata
     spec: Spec = Spec()

@@ -1,22 +1,17 @@
 """Gathers the notes on a set of schedules and notification rules."""
 
 from collections import defaultdict
-from collections.abc import Generator, Iterable, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 from fencepost.models.wording import abbreviate
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
+from fencepost.runner.calendar.exclusions import WeeklyWindow, parse_exclusion
 from fencepost.runner.calendar.fire_times import LAST_S
-from fencepost.runner.management.definitions.notes import (
-    cron,
-    excluded_dates,
-    expect,
-    intervals,
-    policies,
-    shell_syntax,
-)
-from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+from fencepost.runner.management.definitions.notes import cron, excluded_dates, expect, intervals, shell_syntax
+from fencepost.runner.schedule_spec import At, FullName, Manual, ScheduleSpec
+from fencepost.worker.protocol import KILLED_EXIT_CODES
 
 _UNUSED_CALENDAR: Final = 'no schedule excludes it, so jobs run on its dates; add "calendar:NAME" to their exclude'
 
@@ -24,9 +19,9 @@ _UNUSED_CALENDAR: Final = 'no schedule excludes it, so jobs run on its dates; ad
 def notes_on_schedule(spec: ScheduleSpec, timing: Timing, now_ms: int) -> Generator[None, object, list[str]]:
     """Return the notes that one definition suffices for, without its name, yielding between short steps."""
     notes = [
-        *policies.describe_killed_exit_codes(spec),
-        *policies.describe_partial_catch_up(spec),
-        *policies.describe_shift_without_weekend(spec),
+        *describe_killed_exit_codes(spec),
+        *describe_partial_catch_up(spec),
+        *describe_shift_without_weekend(spec),
         *shell_syntax.describe_unread_syntax(spec),
     ]
     from_ms = min(max(now_ms, timing.start_ms or 0), LAST_S * 1000)
@@ -60,3 +55,28 @@ def collect_notes(
         affected[note].append(spec.qualified_name)
     affected[_UNUSED_CALENDAR] += (f"calendar {name}" for name in sorted(unused))
     return [f"{abbreviate(names)}: {note}" for note, names in affected.items() if names]
+
+
+def describe_killed_exit_codes(spec: ScheduleSpec) -> Iterator[str]:
+    codes = [str(each) for each in KILLED_EXIT_CODES if each in (spec.retry.on_exit_codes or ())]
+    if codes and (spec.idempotent is False or spec.is_undeclared):
+        yield (
+            f"it is not idempotent, but is retried after exit code {' or '.join(codes)}; a killed shell or pod"
+            " exits with that, possibly after an effect, so list only a code that the job itself chooses, such as 75"
+        )
+
+
+def describe_partial_catch_up(spec: ScheduleSpec) -> Iterator[str]:
+    if spec.is_rule or spec.catch_up.policy != "all" or spec.overlap == "queue_all":
+        return
+    runs_once = isinstance(spec.trigger, At) and len(spec.trigger.instants_ms) == 1
+    if not (runs_once or isinstance(spec.trigger, Manual)):
+        yield (
+            'catch-up policy "all" covers an outage of the voters, but while only workers are down, the overlap policy'
+            ' can drop occurrences; set overlap = "queue_all" to keep them'
+        )
+
+
+def describe_shift_without_weekend(spec: ScheduleSpec) -> Iterator[str]:
+    if spec.shift and not any(isinstance(parse_exclusion(text), WeeklyWindow) for text in spec.exclude):
+        yield 'it has shift but excludes no day of the week, so it can run on a weekend; add "sat,sun" to exclude'
