@@ -120,7 +120,7 @@ def _status_items(db: sqlite3.Connection) -> object:
 
 
 def _groups(db: sqlite3.Connection) -> object:
-    return list(group_forms(db, outstanding.groups(db, None), START_MS, without_polls, VERSION))
+    return list(group_forms(db, outstanding.groups(db, None), START_MS, without_polls, VERSION, {}))
 
 
 def _first_page(db: sqlite3.Connection) -> object:

@@ -65,6 +65,13 @@ _NEIGHBOURS_CREATED: Final = (
 )
 _IS_LEFT_BY_PAUSE: Final = f"""resolution IS NULL AND (reason = '{DISABLED}'
     OR (reason = '{NOT_SUCCEEDED}' AND (SELECT state FROM runs WHERE run_id = skips.blocked_by) = 'Succeeded'))"""
+# The later ranges are ruled out in the index, so that a short span does not pay for reading `:limit` whole rows.
+_SKIPS_WITHIN: Final = f"""
+    SELECT {SKIP_COLUMNS} FROM (
+        SELECT first_ms AS start_ms FROM skips INDEXED BY skips_of_schedule
+        WHERE schedule_id = :id AND last_ms >= :first ORDER BY last_ms LIMIT :limit
+    ) CROSS JOIN skips ON schedule_id = :id AND first_ms = start_ms
+    WHERE start_ms <= :last ORDER BY last_ms, first_ms"""
 _LEFT_BY_PAUSE: Final = f"""
     SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms BETWEEN ? AND ? AND {_IS_LEFT_BY_PAUSE}
     ORDER BY first_ms LIMIT ?"""
@@ -282,9 +289,8 @@ def skipped_since(db: sqlite3.Connection, head: Head, run: Run, since_ms: int) -
 
 def skips_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int, limit: int) -> list[SkipRange]:
     """Return the skip ranges that overlap a span, oldest first."""
-    query = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND last_ms >= ?"
-    found = (SkipRange(*row) for row in db.execute(f"{query} ORDER BY last_ms LIMIT ?", (schedule_id, first_ms, limit)))
-    return [skip for skip in found if skip.first_ms <= last_ms]
+    values = {"id": schedule_id, "first": first_ms, "last": last_ms, "limit": limit}
+    return [SkipRange(*row) for row in db.execute(_SKIPS_WITHIN, values)]
 
 
 def times_left_by_pause(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int, limit: int) -> list[int]:

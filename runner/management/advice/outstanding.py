@@ -8,7 +8,7 @@ import sqlite3
 from collections.abc import Collection, Iterable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -43,6 +43,7 @@ from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, outstanding, queries, surplus
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
@@ -106,6 +107,13 @@ class _Advice(NamedTuple):
     needs_choice: bool = False
 
 
+UpstreamAdvice: TypeAlias = dict[tuple[int, RunCursor], _Advice]
+"""The advice for the upstream work of one response, by the checkpoint's revision and the work's key.
+
+That advice examines every dependant, so working it out again for each of them would cost their number squared.
+"""
+
+
 def without_polls(*_: object) -> bool:
     """An `IsStillRunning` for readers that know no workers."""
     return False
@@ -127,24 +135,30 @@ def with_outstanding(
     is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
     now_ms = max(wall_ms, queries.head(db).now_ms)
     records = [outstanding.record_at(db, key) for key in keys[:MAX_ITEMS]]
-    page = OutstandingPage(db, records, partial(describe, db, is_running=is_running, version=form.cluster_version))
+    upstreams, version = UpstreamAdvice(), form.cluster_version
+    describe_alone = partial(describe, db, is_running=is_running, version=version, upstreams=upstreams)
+    page = OutstandingPage(db, records, describe_alone)
     return replace(
         form,
         outstanding=[item for item in map(page.describe, records) if item],
         outstanding_counts=counts,
-        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running, form.cluster_version)),
+        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running, version, upstreams)),
         truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
     )
 
 
 def describe_if_outstanding(
-    db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning, version: int
+    db: sqlite3.Connection,
+    record: Run | SkipRange,
+    is_running: IsStillRunning,
+    version: int,
+    upstreams: UpstreamAdvice | None = None,
 ) -> OutstandingForm | UnsetType:
     """Describe a record that a list has read. A page is rendered in steps, between which its job may be pruned."""
     is_listed = is_outstanding(record) and queries.has_schedule(db, record.schedule_id)
     if not is_listed:
         return UNSET
-    form = describe(db, record, is_running, version)
+    form = describe(db, record, is_running, version, upstreams)
     if isinstance(record, Run) and _has_changed(db, record):
         # The mark is the present one, and would vouch for a change that the advice has not examined.
         return form.without_command(_CHANGED.format(record.run_id))
@@ -157,16 +171,22 @@ def _has_changed(db: sqlite3.Connection, listed: Run) -> bool:
 
 
 def describe(
-    db: sqlite3.Connection, record: Run | SkipRange, is_running: IsStillRunning, version: int
+    db: sqlite3.Connection,
+    record: Run | SkipRange,
+    is_running: IsStillRunning,
+    version: int,
+    upstreams: UpstreamAdvice | None = None,
 ) -> OutstandingForm:
     """Describe an outstanding run or skip range."""
-    return describe_cached(Commit.read_only(db, 0, version), record, is_running)
+    return describe_cached(Commit.read_only(db, 0, version), record, is_running, {} if upstreams is None else upstreams)
 
 
-def describe_cached(commit: Commit, record: Run | SkipRange, is_running: IsStillRunning) -> OutstandingForm:
+def describe_cached(
+    commit: Commit, record: Run | SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> OutstandingForm:
     """Describe any unsuccessful run or skip range, from the rows that a read-only commit has cached."""
     db, (schedule,) = commit.cache.db, commit.cache.load_schedules([record.schedule_id])
-    advice = _advise(commit, schedule, record, is_running)
+    advice = _advise(commit, schedule, record, is_running, upstreams)
     action = advice.action
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = replace(
@@ -229,10 +249,12 @@ def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: Ou
     return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}", outcome)
 
 
-def _advise(commit: Commit, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning) -> _Advice:
+def _advise(
+    commit: Commit, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> _Advice:
     db = commit.cache.db
     if isinstance(record, SkipRange):
-        advice = _advise_backfill(commit, schedule, record, is_running)
+        advice = _advise_backfill(commit, schedule, record, is_running, upstreams)
         # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
         doubt = caution_reasons_of_occurrences(db, schedule, record.first_ms, record.last_ms)
         return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
@@ -305,7 +327,9 @@ def _advise_redelivery(commit: Commit, run: Run) -> _Advice:
     return _Advice("", offer(commit, action), doubt)
 
 
-def _advise_backfill(commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning) -> _Advice:
+def _advise_backfill(
+    commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> _Advice:
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
     db, head, version = commit.cache.db, commit.head, commit.version
@@ -331,7 +355,7 @@ def _advise_backfill(commit: Commit, schedule: Schedule, skip: SkipRange, is_run
     if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
         return _Advice(note)
     if verdict.forbidden:
-        return _advise_upstream(commit, schedule, skip, is_running)
+        return _advise_upstream(commit, schedule, skip, is_running, upstreams)
     return _advise_on_hold(commit, schedule, skip, is_running) or _backfill(commit, schedule, skip)
 
 
@@ -406,14 +430,19 @@ def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
         return first_ms
 
 
-def _advise_upstream(commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning) -> _Advice:
+def _advise_upstream(
+    commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> _Advice:
     """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
     db = commit.cache.db
     found = _find_blocker(db, schedule, skip)
     if found is None or found[1].resolution is not None:
         return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
     upstream, record = found
-    name, advice = upstream.spec.qualified_name, _advise(commit, upstream, record, is_running)
+    key = commit.head.revision, outstanding.key_of(record)
+    if key not in upstreams:
+        upstreams[key] = _advise(commit, upstream, record, is_running, upstreams)
+    name, advice = upstream.spec.qualified_name, upstreams[key]
     if isinstance(record, Run) and record.state not in TERMINAL:
         return _Advice(f"It waits for run {record.run_id} of {name}.")
     if not _is_started_by(db, schedule, upstream, skip.first_ms):
@@ -489,7 +518,12 @@ def _still_waits(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, at
 
 
 def group_forms(
-    db: sqlite3.Connection, groups: Iterable[Group], now_ms: int, is_running: IsStillRunning, version: int
+    db: sqlite3.Connection,
+    groups: Iterable[Group],
+    now_ms: int,
+    is_running: IsStillRunning,
+    version: int,
+    upstreams: UpstreamAdvice,
 ) -> Iterator[OutstandingGroupForm]:
     """Describe those of these groups that still exist, with a few seeks each."""
     for group in groups:
@@ -499,7 +533,7 @@ def group_forms(
         form = group_without_advice(db, group, revision, record, now_ms)
         first = outstanding.first_of_work(db, group)
         since = _shifted_time(db, _schedule_of(db, first), first) or format_timestamp(outstanding.key_of(first).at_ms)
-        yield replace(form, latest=describe(db, record, is_running, version), since=since)
+        yield replace(form, latest=describe(db, record, is_running, version, upstreams), since=since)
 
 
 def group_without_advice(

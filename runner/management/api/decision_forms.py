@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
 
 import msgspec
@@ -39,13 +39,15 @@ class Describer:
     principal: Principal
     is_running: IsStillRunning
     is_brief: bool
+    upstreams: outstanding.UpstreamAdvice = field(default_factory=dict)
 
     def describe(self, commit: Commit, record: Run | SkipRange, cause: Cause) -> DecisionForm:
         db, (schedule,) = commit.cache.db, commit.cache.load_schedules([record.schedule_id])
         form = _identify(db, schedule, record, cause)
         if self.is_brief:
             return form
-        advice = with_params(db, self.principal, outstanding.describe_cached(commit, record, self.is_running))
+        advice = outstanding.describe_cached(commit, record, self.is_running, self.upstreams)
+        advice = with_params(db, self.principal, advice)
         if_outstanding = advice if is_outstanding(record) else UNSET
         if isinstance(record, SkipRange):
             skip = replace(range_form(record, schedule.spec.timezone), outstanding=if_outstanding)
@@ -53,7 +55,7 @@ class Describer:
             return replace(form, group=group, advice=advice, skip=skip)
         events = queries.notable_events(db, record.run_id, MAX_ROWS + 1)
         run = run_details(commit, self.principal, record, events, self.is_running)
-        run = replace(run, outstanding=if_outstanding, pool_queue=UNSET)  # counting a queue takes a search of its own
+        run = replace(run, outstanding=if_outstanding)
         attempts = redact_output(self.principal, record, commit.cache.attempts(record.run_id))
         group = _digest(failure_group(db, record, attempts), _work_of(form, run), _risks_of(commit, record, run))
         return replace(

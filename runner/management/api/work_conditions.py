@@ -86,7 +86,7 @@ class WorkReader:
         work = finding.schedule_id or f"{TASK_PREFIX}{finding.subject}"
         groups = outstanding_table.groups_of_work(db, finding.namespace, work)
         same_stage = (each for each in groups if each.stage == finding.part)
-        forms = group_forms(db, same_stage, self.now_ms, self.owner.is_still_running, self.status.cluster_version)
+        forms = group_forms(db, same_stage, self.now_ms, self.owner.is_still_running, self.status.cluster_version, {})
         advised = find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=list(forms)), ())
         # The page has put other work into the sentence of this cause.
         return next((each for each in advised if each.finding.cause == finding.cause), condition)

@@ -253,7 +253,7 @@ def _history_forms(
 ) -> Iterator[RunOrRange]:
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
-    describe_alone = partial(describe_if_outstanding, db, is_running=is_running, version=version)
+    describe_alone = partial(describe_if_outstanding, db, is_running=is_running, version=version, upstreams={})
     page = OutstandingPage(db, rows, describe_alone, selection if selection.outstanding else None)
 
     def form_of(row: Run | SkipRange) -> RunOrRange:
@@ -307,7 +307,8 @@ def show_run(
     waiting = read_waiting_reason(db, run, diagnose)
     form = run_details(Commit.read_only(db, 0, version), principal, run, events, is_running, waiting)
     item = describe_if_outstanding(db, run, is_running, version)
-    return replace(form, outstanding=with_arguments(db, principal, item) if item else UNSET)
+    queue = next(iter(uncounted_queues(db, queries.attempts(db, run_id)).values()), UNSET)
+    return replace(form, outstanding=with_arguments(db, principal, item) if item else UNSET, pool_queue=queue)
 
 
 def run_details(
@@ -318,7 +319,7 @@ def run_details(
     is_running: IsStillRunning,
     waiting: WaitingForm | None = None,
 ) -> ShowForm:
-    """Return a run's details with these events, but without `outstanding`."""
+    """Return a run's details with these events, but without `outstanding` and `pool_queue`."""
     db, schedule, stored = commit.cache.db, commit.cache.schedule_of(run), commit.cache.attempts(run.run_id)
     has_evidence = may_read_output(principal, run)
     shown = [event_form(each, (run.namespace, run.schedule), with_evidence=has_evidence) for each in events[:MAX_ROWS]]
@@ -337,7 +338,6 @@ def run_details(
         never_launched=never_launched(commit.head, stored) or UNSET,
         resolution=resolution_form(run, with_reason=has_evidence),
         definition_changed=has_earlier_definition(commit, run) or UNSET,
-        pool_queue=next(iter(uncounted_queues(db, attempts).values()), UNSET),
         restored=is_from_backup(db, commit.head, run, stored) or UNSET,
     )
     if is_running(commit.head, run.run_id, stored):
