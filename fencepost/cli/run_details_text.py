@@ -213,10 +213,9 @@ def _evidence(attempt: AttemptInFull) -> Part:
             current = [each for each in current if each.code != "lost"]
         current.append(report)
     title = f"Evidence for attempt {attempt.n}"
-    # A voter of the first release has only the text of `evidence`.
     return ByDestination(
-        terminal=_quoted_block(title, _report_lines(current) or attempt.evidence),
-        pipe=_quoted_block(title, _report_lines(attempt.reports) or attempt.evidence),
+        terminal=_quoted_block(title, _report_lines(current)),
+        pipe=_quoted_block(title, _report_lines(attempt.reports)),
     )
 
 

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.problem import Problem
@@ -24,8 +24,6 @@ from fencepost.worker.protocol.adoption import Sighting
 from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)

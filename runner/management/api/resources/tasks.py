@@ -63,7 +63,6 @@ def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms
         running=unfinished(RunState.ACTIVE, RunState.CANCELLING),
         resolved=task_counts.count_resolved(db, task, since_ms),
         median_s=task_counts.median_duration_s(db, task, since_ms),
-        # Programs written for 0.9.0 look for the retried error in this field.
         last_failure=_failure_form(db, principal, *failure) if failure else retried_error,
         last_retried_error=retried_error,
     )
