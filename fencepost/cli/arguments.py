@@ -1,6 +1,7 @@
 """Parses the names and times that commands take as arguments."""
 
 import shlex
+from argparse import ArgumentTypeError
 from typing import Final
 
 from fencepost.cli.parser import Parser
@@ -12,6 +13,12 @@ from fencepost.models.jobs import JobName
 from fencepost.models.marks import is_mark
 from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
 from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
+
+
+def name_argument(text: str) -> str:
+    if NAME.fullmatch(text) is None:
+        raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
+    return text
 
 
 def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:

@@ -1,6 +1,6 @@
 """`fencepost apply`, with its dry run and pruning."""
 
-from argparse import ArgumentTypeError, Namespace
+from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from difflib import ndiff
@@ -10,6 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.cli import change_text
+from fencepost.cli.arguments import name_argument
 from fencepost.cli.output import Bad, Good, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
@@ -21,12 +22,9 @@ from fencepost.client.stored_definitions import fetch_definitions
 from fencepost.client.sync import Client
 from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.commands.validate import add_declarations_option, load_sources, notes_on_sources
-from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, Unprocessable
 from fencepost.models.calls import Change
-from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
-from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
@@ -47,24 +45,18 @@ def register(commands: Commands) -> None:
     description = (
         "name of the set that owns these definitions (default: each belongs to its file's base name or module)"
     )
-    apply.add_argument("--set", type=_name, metavar="NAME", help=description)
+    apply.add_argument("--set", type=name_argument, metavar="NAME", help=description)
     description = (
         "also delete what this set, file or module applied before and now omits, in the namespaces that it uses"
     )
     apply.add_argument("--prune", action="store_true", help=description)
     description = "also prune this namespace, to delete its last schedule; repeatable"
-    apply.add_argument("--namespace", type=_name, action="append", default=[], metavar="NS", help=description)
+    apply.add_argument("--namespace", type=name_argument, action="append", default=[], metavar="NS", help=description)
     description = "also refuse an apply that infers a rename, or only might repeat or drop work"
     apply.add_argument("--strict", action="store_true", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
     description = "apply although it would repeat work that is not idempotent, or lose required work without a record"
     apply.add_argument("--force", action="store_true", help=description)
-
-
-def _name(text: str) -> str:
-    if NAME.fullmatch(text) is None:
-        raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
-    return text
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:

@@ -11,6 +11,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from fencepost.cli import secret_manifest
+from fencepost.cli.arguments import name_argument
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.secret_contents import (
@@ -30,7 +31,6 @@ from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import MAX_CHARS, Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.secret import ClientSecret, Secret, only_certificates
-from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.calls import Change
 from fencepost.models.credentials import (
@@ -51,7 +51,6 @@ from fencepost.models.wording import abbreviate
 from fencepost.provisioning import join
 from fencepost.provisioning.atomic_files import require_unused_path
 from fencepost.runner.authorization import BROWSER_ROLES
-from fencepost.runner.ids import NAME
 
 USER_ROLES: Final = ("operator", "recovery", "inspector", "viewer")
 """Roles that `credential add` grants; workers use `worker add`."""
@@ -133,12 +132,6 @@ def _rate_limit_argument(text: str) -> int:
     if not (text.isdecimal() and 1 <= int(text) <= MAX_RATE_LIMIT):
         raise ArgumentTypeError(f"{quoted(text)} is not an integer from 1 to {MAX_RATE_LIMIT}")
     return int(text)
-
-
-def name_argument(text: str) -> str:
-    if NAME.fullmatch(text) is None:
-        raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
-    return text
 
 
 def names_argument(text: str) -> list[str]:

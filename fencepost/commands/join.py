@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from fencepost.cli.arguments import name_argument
 from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.secret_contents import build_client_secret, choose_consoles
@@ -20,7 +21,6 @@ from fencepost.commands.credentials import (
     SecretLost,
     add_console_options,
     add_destination,
-    name_argument,
     print_secret,
     prints_secret,
 )

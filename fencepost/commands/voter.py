@@ -7,6 +7,7 @@ from argparse import Namespace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from fencepost.cli.arguments import name_argument
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.output import Page, Table, Warn
 from fencepost.cli.parser import Commands, add_command, between
@@ -14,7 +15,7 @@ from fencepost.cli.secret_contents import require_room_for_ca
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.cli.stdio import report_done, warn
 from fencepost.client import api
-from fencepost.commands.credentials import invitation_secret, name_argument, print_invitation
+from fencepost.commands.credentials import invitation_secret, print_invitation
 from fencepost.commands.join import address_argument
 from fencepost.config.files import load_node
 from fencepost.config.invitation import VOTER, Invitation

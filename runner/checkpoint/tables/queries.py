@@ -112,6 +112,12 @@ def schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
     return None if row is None else schedule_of(row)
 
 
+def schedule_of_record(db: sqlite3.Connection, record: Run | SkipRange) -> Schedule:
+    found = schedule(db, record.schedule_id)
+    assert found is not None, "a schedule's row outlives its records"
+    return found
+
+
 def schedules_by_id(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
     """Return the rows of those of these schedules that exist, in order of ID."""
     query = f"{_SCHEDULES} WHERE schedule_id IN (SELECT value FROM json_each(?)) ORDER BY schedule_id"

@@ -243,7 +243,7 @@ def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: Ou
     """Return the command that resolves a record; None if that would be refused, or it may still run."""
     if isinstance(record, Run):
         return format_resolve(record.run_id, outcome) if record.state in TERMINAL else None
-    schedule = _schedule_of(db, record)
+    schedule = queries.schedule_of_record(db, record)
     if _is_in_future(db, schedule, record) or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
     return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}", outcome)
@@ -506,7 +506,7 @@ def _find_blocker(
             return None
         record = period_holders.awaited_holder(db, record) or record
         if record is not None:
-            schedule = _schedule_of(db, record)
+            schedule = queries.schedule_of_record(db, record)
     return None if record is None else (schedule, record)
 
 
@@ -532,7 +532,9 @@ def group_forms(
         revision, record = newest
         form = group_without_advice(db, group, revision, record, now_ms)
         first = outstanding.first_of_work(db, group)
-        since = _shifted_time(db, _schedule_of(db, first), first) or format_timestamp(outstanding.key_of(first).at_ms)
+        since = _shifted_time(db, queries.schedule_of_record(db, first), first) or format_timestamp(
+            outstanding.key_of(first).at_ms
+        )
         yield replace(form, latest=describe(db, record, is_running, version, upstreams), since=since)
 
 
@@ -540,7 +542,7 @@ def group_without_advice(
     db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
 ) -> OutstandingGroupForm:
     """Describe a group from its `outstanding.newest`, without the notes and commands, which cost far more."""
-    is_job, schedule = group.work.startswith(TASK_PREFIX), _schedule_of(db, record)
+    is_job, schedule = group.work.startswith(TASK_PREFIX), queries.schedule_of_record(db, record)
     form = OutstandingGroupForm(
         namespace=group.namespace,
         name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
@@ -563,7 +565,7 @@ def _with_run(db: sqlite3.Connection, form: OutstandingGroupForm, run: Run, now_
 
 def _with_upstream(db: sqlite3.Connection, form: OutstandingGroupForm, skip: SkipRange) -> OutstandingGroupForm:
     """Name the upstream schedule, if a condition of its own reports the occurrence that this one waits for."""
-    found = _find_blocker(db, _schedule_of(db, skip), skip) if skip.reason == NOT_SUCCEEDED else None
+    found = _find_blocker(db, queries.schedule_of_record(db, skip), skip) if skip.reason == NOT_SUCCEEDED else None
     if found is None or found[1].resolution is not None:
         return form
     upstream, record = found
@@ -581,12 +583,6 @@ def _with_upstream(db: sqlite3.Connection, form: OutstandingGroupForm, skip: Ski
 
 def _sentences(*parts: str | None) -> str:
     return " ".join(filter(None, parts))
-
-
-def _schedule_of(db: sqlite3.Connection, record: Run | SkipRange) -> Schedule:
-    schedule = queries.schedule(db, record.schedule_id)
-    assert schedule is not None, "a schedule's row outlives its records"
-    return schedule
 
 
 def _task_of(schedule: Schedule) -> str | None:

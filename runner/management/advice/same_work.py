@@ -22,8 +22,7 @@ def find_same_work(db: sqlite3.Connection, evidence: Evidence, work: Run | int) 
         work: a run, or the time of the first of some occurrences.
     """
     for other in _unfinished_other_runs(db, evidence):
-        schedule = queries.schedule(db, other.schedule_id)
-        assert schedule is not None, "a schedule's row outlives its records"
+        schedule = queries.schedule_of_record(db, other)
         own, theirs = _params_of(db, schedule, work), _params_of(db, schedule, other)
         if own is None or theirs is None or own == theirs:
             return other.run_id

@@ -76,7 +76,7 @@ def _cause_of_finished(db: sqlite3.Connection, run: Run, *, is_recent: bool) -> 
 
 def _cause_in_schedule(db: sqlite3.Connection, run: Run) -> Cause | None:
     """Judge a schedule's finished run that is not required."""
-    schedule = _schedule_of(db, run)
+    schedule = queries.schedule_of_record(db, run)
     is_failure = run.state in {RunState.FAILED, RunState.UNKNOWN} or run.reason == MISSED_WINDOW
     if is_failure and _is_unhealthy(schedule) and open_failures.keeps_unhealthy(db, run.schedule_id, run.run_id):
         return "failed"
@@ -96,7 +96,7 @@ def parts_of_skip(db: sqlite3.Connection, skip: SkipRange) -> Sliced[list[Part]]
     cause, spans = _judge_skip(db, skip)
     if cause is None:
         return []
-    root = coverage.root_of(db, _schedule_of(db, skip))
+    root = coverage.root_of(db, queries.schedule_of_record(db, skip))
     parts = []
     for span in spans:
         if (part := (yield from _cut(root, skip, span))) is None:
@@ -107,7 +107,7 @@ def parts_of_skip(db: sqlite3.Connection, skip: SkipRange) -> Sliced[list[Part]]
 
 def _judge_skip(db: sqlite3.Connection, skip: SkipRange) -> tuple[Cause | None, Sequence[Span]]:
     """Return why a range awaits a decision, and the spans to which that applies."""
-    schedule, whole = _schedule_of(db, skip), (skip.first_ms, skip.last_ms)
+    schedule, whole = queries.schedule_of_record(db, skip), (skip.first_ms, skip.last_ms)
     if (resolution := resolution_of(skip)) is not None:
         return "contradicted" if resolution.contradiction else None, [whole]
     if is_outstanding(skip):
@@ -141,7 +141,9 @@ def follows_done_work(db: sqlite3.Connection, record: Run | SkipRange) -> bool:
         span = (record.scheduled_for_ms, record.scheduled_for_ms)
     else:
         span = (record.first_ms, record.last_ms)
-    return record.reason == UPSTREAM_SETTLED or bool(_spans_done_upstream(db, _schedule_of(db, record), span))
+    return record.reason == UPSTREAM_SETTLED or bool(
+        _spans_done_upstream(db, queries.schedule_of_record(db, record), span)
+    )
 
 
 def _needs_attestation(db: sqlite3.Connection, run_id: str) -> bool:
@@ -320,9 +322,3 @@ def _cut(root: Schedule, skip: SkipRange, span: Span) -> Sliced[SkipRange | None
     except BadExpression:
         cut = None
     return None if cut is None else replace(skip, first_ms=cut.first_ms, last_ms=cut.last_ms, count=cut.count)
-
-
-def _schedule_of(db: sqlite3.Connection, record: Run | SkipRange) -> Schedule:
-    schedule = queries.schedule(db, record.schedule_id)
-    assert schedule is not None, "a schedule's row outlives its records"
-    return schedule

@@ -200,8 +200,7 @@ def _late_among(unfinished: Iterable[LateOccurrence], now_ms: int) -> LateWork |
 
 def late_span_ms(db: sqlite3.Connection, record: Run | SkipRange) -> tuple[int, int] | None:
     """Return from when and until when a finished or skipped occurrence was late; None if it never was."""
-    schedule = queries.schedule(db, record.schedule_id)
-    assert schedule is not None, "a schedule's row outlives its records"
+    schedule = queries.schedule_of_record(db, record)
     if isinstance(record, Run):
         late_ms, ended_ms = _start_ms(db, schedule, record) + _allowed_ms(db, schedule, record), record.ended_ms
     else:
@@ -236,8 +235,7 @@ def _of_default_jobs(db: sqlite3.Connection, namespace: str, task: str, now_ms: 
     rows = (row for state in _OPEN_STATES for row in db.execute(_OLD_DEFAULT_JOBS, values | {"state": state}))
     unfinished = []
     for run in queries.runs_by_id(db, [run_id for (run_id,) in rows]):
-        job = queries.schedule(db, run.schedule_id)
-        assert job is not None, "a job's row outlives its run"
+        job = queries.schedule_of_record(db, run)
         unfinished.append(LateOccurrence(_start_ms(db, job, run) + _allowed_ms(db, job, run), run))
     found = _late_among(_under_default(db, unfinished), now_ms)
     return None if found is None else found._replace(is_by_default=True)
@@ -254,8 +252,7 @@ def _under_default(db: sqlite3.Connection, unfinished: Iterable[LateOccurrence])
     for late_ms, run in unfinished:
         if run is None or run.is_delivery:
             continue
-        schedule = queries.schedule(db, run.schedule_id)
-        assert schedule is not None, "a schedule's row outlives its runs"
+        schedule = queries.schedule_of_record(db, run)
         if schedule.is_held:
             continue
         released_ms = _before_rewind_ms(db, events.last_release_ms(db, schedule.spec.qualified_name))

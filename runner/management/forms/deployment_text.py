@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
-from fencepost.models.wording import MAX_NAMED
+from fencepost.models.wording import MAX_NAMED, abbreviate
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.management.forms.advice import Advice, Offer
 
@@ -203,7 +203,7 @@ def _word_held_period(caution: Caution, dates: str) -> _Wording:
 def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:
     is_single = caution.last_skipped == caution.new_time
     times = caution.new_time if is_single else f"{caution.new_time} to {caution.last_skipped}"
-    names = _list_names(skipped)
+    names = abbreviate(skipped)
     repeat = "is due" if caution.schedule in skipped else "will run"
     problem = (
         f"ran or may have run at {caution.old_time}, and {repeat} again in the same period."
@@ -224,18 +224,15 @@ def _word_next_period(caution: Caution) -> _Wording:
     if not caution.skipped:
         fix = "if the job works out its date in another way, such as in UTC, check that it does not repeat its work"
         return _Wording(problem, fix, fix)
-    problem += f", but unless declared idempotent, {_list_names(caution.skipped)} will skip it, which then pages as outstanding"
+    problem += (
+        f", but unless declared idempotent, {abbreviate(caution.skipped)} will skip it, which then pages as outstanding"
+    )
     name, last = caution.skipped[0], caution.last_skipped or None
     backfill = ActionForm(verb="backfill", schedule=name, first=caution.new_time, last=last)
     is_free = caution.first_missed is not None  # `once` shows that nothing holds its period
     backfill = replace(backfill, force=not is_free, include_skipped=is_free)
     fix = backfill.advise_in_clause("if the job uses its local date, then once it has been skipped")
     return _Wording(problem, fix, fix)
-
-
-def _list_names(names: Sequence[str]) -> str:
-    listed = ", ".join(names[:MAX_NAMED])
-    return f"{listed} and {unnamed} more" if (unnamed := len(names[MAX_NAMED:])) else listed
 
 
 def _word_repeated_time(caution: Caution) -> _Wording:
