@@ -87,7 +87,7 @@ _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
     "queue_full": "queue_full: the schedule's queue is at its limit",
 }
-_LIMITS: Final = (
+_LIMITS_OF_ATTESTATION: Final = (
     "An attestation neither cancels a permit nor undoes an effect, and it does not say whether the work was done."
     " Only you vouch that work outside Fencepost has stopped."
 )
@@ -318,7 +318,7 @@ def describe_attestation(value: Attested | IncarnationAttested | HostAttested) -
         yield f"Run {each.run_id} is {each.run_state}, after attempt {each.attempt}."
     for retired in value.retired if isinstance(value, HostAttested) else ():
         yield f"The lost process of worker {retired.worker} can start no more work."
-    yield _LIMITS
+    yield _LIMITS_OF_ATTESTATION
     for skipped in value.skipped or ():
         count = plural(skipped.count, "occurrence")
         yield f"Meanwhile, {skipped.schedule} skipped {count}, from {skipped.first} to {skipped.last}."

@@ -2,13 +2,13 @@
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final, Literal
 
 from fencepost.config.nearest import quoted
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
-from fencepost.schedules.importing import cron_time, cron_users
+from fencepost.schedules.importing import cron_time
 from fencepost.schedules.importing.background import in_foreground, is_cut_short
 from fencepost.schedules.importing.cron_time import Entry
 from fencepost.schedules.importing.inherited_variables import review_variables
@@ -45,6 +45,18 @@ _NOT_EXPORTED: Final = frozenset({"CRON_TZ", "MAILTO", "RANDOM_DELAY", "SHELL", 
 _DAEMON_SETTINGS: Final = (
     *("MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING", "NO_MAIL_OUTPUT"),
     *("MLS_LEVEL", "XDG_SESSION_CLASS", "CRON_WITHIN", "PREFERRED_HOUR", "PERSISTENT"),
+)
+# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
+_USER_COLUMN: Final = re.compile(
+    r"(\w[\w.@-]*+\$?)[ \t]++((?:-[nqs]++[ \t]++|(?!))*+)(?!\d*+[<>])([^\s&|;#-].*)", re.ASCII
+)
+_ONLY_ACCOUNTS: Final = frozenset({"root", "www-data", "nobody", "apache", "wwwrun", "ubuntu", "ec2-user"})
+_ALSO_ACCOUNTS: Final = frozenset({"backup", "git", "mail", "mysql", "nginx", "postgres"})
+_PROGRAM: Final = re.compile(
+    r"(python|php|perl|ruby)[\d.]*|(ba|da|z)?sh|.+\.(sh|py|pl|php|rb)|cd|command|echo|eval|exec|export|for|if|printf|set"
+    r"|source|test|time|ulimit|umask|while|aws|bundle|cat|certbot|chmod|chown|chronic|cp|curl|date|docker|env|find|flock"
+    r"|ionice|java|kubectl|logger|logrotate|make|mkdir|mv|nice|node|nohup|npm|rclone|restic|rm|rsync|run-parts|service"
+    r"|setsid|sleep|ssh|su|sudo|systemctl|tar|timeout|touch|wget"
 )
 
 
@@ -90,9 +102,9 @@ class _Crontab:
         self._supercronic = dialect == "supercronic"
         if self._supercronic:
             self._defaults = replace(defaults, system=False)
-        elif defaults.system is None and cron_users.is_system_table([each.rest for each in entries], defaults):
+        elif defaults.system is None and is_system_table([each.rest for each in entries], defaults):
             self._defaults = replace(defaults, system=True)
-        elif defaults.system is None and cron_users.has_user_column([each.rest for each in entries]):
+        elif defaults.system is None and has_user_column([each.rest for each in entries]):
             self._defaults = replace(defaults, system=True)
             self._notes.append("detected a user column; import with --user if that is wrong")
         elif not defaults.system:
@@ -130,9 +142,7 @@ class _Crontab:
                 "the file has template statements that may enable or disable this line; import the rendered file"
             )
         is_cron = not (entry.anacron_id or self._supercronic or len(entry.fields) > cron_time.STANDARD_FIELDS)
-        user, text = (
-            (None, entry.rest) if entry.anacron_id else cron_users.split_user(entry.rest, self._defaults, review)
-        )
+        user, text = (None, entry.rest) if entry.anacron_id else split_user(entry.rest, self._defaults, review)
         text = _strip_options(text, review)
         text, stdin = _split_stdin(text) if is_cron else (text, None)
         if stdin is not None and is_cut_short(text):
@@ -254,3 +264,51 @@ def _argv(shell: str, command: str, stdin: str | None) -> tuple[str, ...]:
     """Return the arguments that run `command` in `shell`, piping in `stdin` and a newline if given."""
     argv = (shell, "-c", command)
     return argv if stdin is None else (_SHELL, "-c", f"printf '%s\\n' {shlex.quote(stdin)} | {shlex.join(argv)}")
+
+
+def has_user_column(commands: Sequence[str]) -> bool:
+    """Return whether every command starts with a possible user name, and at least one with an unmistakable one."""
+    users = [match[1] for each in commands if (match := _USER_COLUMN.fullmatch(each))]
+    return len(users) == len(commands) and not _ONLY_ACCOUNTS.isdisjoint(users)
+
+
+def is_system_table(commands: Sequence[str], defaults: Defaults) -> bool:
+    """Return whether an `etc/crontab` has its usual user column: every line can have one, or some line clearly does."""
+    users = [
+        match[1] for each in commands if (match := _USER_COLUMN.fullmatch(each)) and _can_be_user(match[1], defaults)
+    ]
+    return defaults.in_etc_crontab and (len(users) == len(commands) or not _ONLY_ACCOUNTS.isdisjoint(users))
+
+
+def _can_be_user(word: str, defaults: Defaults) -> bool:
+    return not _PROGRAM.fullmatch(word) or defaults.is_user(word) or word == "node"
+
+
+def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | None, str]:
+    """Split the text after the time fields into user and command; the user is None unless `defaults.system` is set.
+
+    Flags the job for review if an expected user is missing, or if the crontab's kind is unknown and it may have one.
+    """
+    match = _USER_COLUMN.fullmatch(text)
+    if defaults.system:
+        if match and _can_be_user(match[1], defaults):
+            return match[1], match[2] + match[3]
+        review.block("this line seems to lack the user column; set command.user, or import a user crontab with --user")
+    elif defaults.system is None and match and _may_be_user(match, defaults):
+        review.block(
+            f"{match[1]} may be a user or a program; import again with --system if the crontab has a user column, "
+            "or with --user if it does not (assumed below)"
+        )
+    return None, text
+
+
+def _may_be_user(match: re.Match[str], defaults: Defaults) -> bool:
+    """Guess whether the first word after the time fields is a user name rather than a program."""
+    word, options, following = match[1], match[2], match[3].split(" ")[0]
+    if word in _ONLY_ACCOUNTS:
+        return True
+    if _PROGRAM.fullmatch(word):
+        return False
+    if options or (defaults.is_program(word) and (word in _ALSO_ACCOUNTS or defaults.is_user(word))):
+        return bool(re.search(r"[/=\[(]", following) or _PROGRAM.fullmatch(following)) or defaults.is_program(following)
+    return not defaults.is_program(word)

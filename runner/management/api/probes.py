@@ -1,6 +1,7 @@
 """Status, metrics and health checks. Each voter answers these itself."""
 
 import sqlite3
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -10,12 +11,14 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.failover.probe import OwnerView
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
 from fencepost.models.common import MAX_LISTED
-from fencepost.models.conditions import KilledProcessesForm, PausedForm
+from fencepost.models.conditions import KilledProcessesForm, PausedForm, RetryingForm, plain_reason
 from fencepost.models.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.models.restored import RestoredForm
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.runner.checkpoint.tables import queries, retrying
 from fencepost.runner.checkpoint.tables.slices import Sliced, batches
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.outstanding import with_outstanding
 from fencepost.runner.management.advice.restored_work import RestoredSearch
 from fencepost.runner.management.api import late as late_work
@@ -31,10 +34,9 @@ from fencepost.runner.management.api.metrics import (
 )
 from fencepost.runner.management.api.outstanding_params import with_params
 from fencepost.runner.management.api.parameters import decode_query
-from fencepost.runner.management.api.permissions import visible_error
+from fencepost.runner.management.api.permissions import visible_error, visible_error_of
 from fencepost.runner.management.api.pool_load import scan_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
-from fencepost.runner.management.api.retrying import with_retrying
 from fencepost.runner.management.api.run_totals import uncapped_counts
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import (
@@ -212,3 +214,36 @@ def scan_errors(form: StatusForm, principal: Principal) -> Sliced[StatusForm]:
             if run is not None and (error := visible_error(db, principal, run)):
                 errors[run_id] = error
     return replace(form, errors=errors)
+
+
+def with_retrying(db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int) -> StatusForm:
+    """Add the work that is being retried: every task, because each may page, and the first schedules."""
+    now_ms = max(wall_ms, queries.head(db).now_ms)
+    tasks = retrying.groups(db, "task", principal.namespaces)
+    schedules = list(islice(retrying.groups(db, "schedule", principal.namespaces), MAX_LISTED + 1))
+    if len(schedules) > MAX_LISTED:
+        form = replace(form, truncated=sorted([*form.truncated, "retrying"]))
+    found = (_retrying_form(db, principal, group, now_ms) for group in (*tasks, *schedules[:MAX_LISTED]))
+    return replace(form, retrying=[each for each in found if each is not None])
+
+
+def _retrying_form(db: sqlite3.Connection, principal: Principal, group: str, now_ms: int) -> RetryingForm | None:
+    latest = retrying.latest_error(db, group)
+    if latest is None:
+        return None
+    run, attempt = latest
+    count = retrying.count(db, group, retrying.MAX_COUNTED + 1)
+    return RetryingForm(
+        namespace=run.namespace,
+        task=run.needs if run.is_job else None,
+        schedule=None if run.is_job else run.schedule,
+        count=min(count, retrying.MAX_COUNTED),
+        has_more=count > retrying.MAX_COUNTED,
+        keeps_failing=run.is_job and retrying.keeps_failing(db, f"{run.namespace}/{run.needs}", now_ms),
+        run_id=run.run_id,
+        reason=plain_reason(attempt.reason),
+        exit_code=attempt.exit_code,
+        exception=exception_class(attempt),
+        error=visible_error_of(principal, run, attempt),
+        ended_at=None if attempt.ended_ms is None else format_timestamp(attempt.ended_ms),
+    )
