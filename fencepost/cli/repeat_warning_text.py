@@ -4,11 +4,7 @@ from collections.abc import Iterator
 
 from fencepost.cli.output import Part, ShellCommand
 from fencepost.client.formatting import cell
-from fencepost.client.records import (
-    describe_unrequested_failure,
-    describe_withdrawal,
-    may_be_complete,
-)
+from fencepost.client.records import describe_unrequested_failure, describe_withdrawal, may_be_complete
 from fencepost.client.review import is_blocked_by_period
 from fencepost.models.common import ActionForm
 from fencepost.models.reason_codes import DEFINITIONS, EDITED_SINCE

@@ -12,9 +12,7 @@ from fencepost.cli.repeat_warning_text import offer_rerun, repeat_warnings
 from fencepost.cli.run_text import attempt_duration, state_notes, styled_state
 from fencepost.cli.unknown_text import attest_command, cause_check_text, pod_check_text
 from fencepost.client.formatting import cell, format_duration
-from fencepost.client.lost_hosts import (
-    has_proof_of_stop,
-)
+from fencepost.client.lost_hosts import has_proof_of_stop
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import (
     describe_cancelled_work,

@@ -21,9 +21,7 @@ from fencepost.client.lost_hosts import (
     runs_elsewhere,
 )
 from fencepost.client.queued_runs import preview_queues
-from fencepost.client.records import (
-    printed_name,
-)
+from fencepost.client.records import printed_name
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery_advice import RecoveryAdvice, pod_checks

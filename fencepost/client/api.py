@@ -13,11 +13,7 @@ from fencepost.models import queries
 from fencepost.models.calls import Call, Change, Read
 from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import APPLY, Applied, ApplyBody, PreviewForm
-from fencepost.models.deliveries import (
-    REDELIVER,
-    RedeliverBody,
-    RedeliveryForm,
-)
+from fencepost.models.deliveries import REDELIVER, RedeliverBody, RedeliveryForm
 from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
 from fencepost.models.schedules import (

@@ -16,14 +16,7 @@ from typing import Final, TypeAlias, TypeVar
 import msgspec
 
 from fencepost.client.results import Result
-from fencepost.errors import (
-    BadRequest,
-    Failure,
-    Forbidden,
-    NoResponse,
-    Unauthenticated,
-    Unprocessable,
-)
+from fencepost.errors import BadRequest, Failure, Forbidden, NoResponse, Unauthenticated, Unprocessable
 from fencepost.failover.selector import QUIET_S
 from fencepost.models.calls import Call
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION, MIN_VERSION_PARAMETER

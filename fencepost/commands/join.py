@@ -17,13 +17,7 @@ from fencepost.cli.secret_contents import build_client_secret, choose_consoles
 from fencepost.cli.stdio import report_done, warn
 from fencepost.client.blocking_http import FileSink
 from fencepost.client.sync import RetryPolicy, http_client
-from fencepost.commands.credentials import (
-    SecretLost,
-    add_console_options,
-    add_destination,
-    print_secret,
-    prints_secret,
-)
+from fencepost.commands.credentials import SecretLost, add_console_options, add_destination, print_secret, prints_secret
 from fencepost.config.address import WILDCARDS, advertised_host_error
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import VOTER, Invitation

@@ -13,15 +13,7 @@ from msgspec.structs import replace
 
 from fencepost.client import api
 from fencepost.client.formatting import cell, format_duration
-from fencepost.client.records import (
-    IN_PROGRESS,
-    AnyRun,
-    duration_s,
-    first_due,
-    is_of_job,
-    last_attempt,
-    printed_name,
-)
+from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, is_of_job, last_attempt, printed_name
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable

@@ -26,17 +26,7 @@ from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.shifted_runs import shifted_to
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.runner.workers.registry import PollItem
-from fencepost.worker.protocol import (
-    MAX_ITEMS,
-    VERSION,
-    Claim,
-    Held,
-    OutputWanted,
-    PollReply,
-    Stop,
-    Target,
-    TaskTarget,
-)
+from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, Held, OutputWanted, PollReply, Stop, Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.kinds import endpoint_of
 from fencepost.worker.protocol.unset_fields import for_older_release

@@ -17,11 +17,7 @@ from msgspec import Struct, structs
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, RecordRollback
-from fencepost.runner.checkpoint.ops.management_ops import (
-    ForgetOperations,
-    RewindClock,
-    SetFrozen,
-)
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, RewindClock, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
 from fencepost.runner.checkpoint.records import AttemptState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW

@@ -26,16 +26,7 @@ from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Command, LedgerRow
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import (
-    VERSION,
-    Accept,
-    Answer,
-    CannotTell,
-    FenceRequest,
-    Fences,
-    HandOver,
-    Reports,
-)
+from fencepost.worker.protocol import VERSION, Accept, Answer, CannotTell, FenceRequest, Fences, HandOver, Reports
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.reporting")

@@ -29,13 +29,7 @@ from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.subprocess_exits import SubprocessExits
 from fencepost.worker.engine.survived_kills import SurvivedKills
-from fencepost.worker.engine.task_attempt import (
-    accept_arguments,
-    build_run,
-    log_if_failed,
-    task_ending,
-    task_outcome,
-)
+from fencepost.worker.engine.task_attempt import accept_arguments, build_run, log_if_failed, task_ending, task_outcome
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.task_result import Result, escape, one_line
 from fencepost.worker.engine.tracking import Tracker

@@ -8,30 +8,15 @@ from datetime import datetime
 from typing import Any, Generic, Self, TypeVar
 
 from fencepost.client import api
-from fencepost.client.application.arguments import (
-    Duration,
-    to_timestamp,
-    to_whole_units,
-)
+from fencepost.client.application.arguments import Duration, to_timestamp, to_whole_units
 from fencepost.client.application.base import BaseClient
-from fencepost.client.application.errors import (
-    BatchError,
-)
+from fencepost.client.application.errors import BatchError
 from fencepost.client.application.operations import Operations
-from fencepost.client.application.results import (
-    JobChange,
-    JobStatus,
-)
+from fencepost.client.application.results import JobChange, JobStatus
 from fencepost.client.messages import Steps
 from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
-from fencepost.models.jobs import (
-    CANCEL_JOB,
-    RESCHEDULE_JOB,
-    JobChanged,
-    JobName,
-    RescheduleBody,
-)
+from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, JobChanged, JobName, RescheduleBody
 
 ClientT = TypeVar("ClientT", bound=BaseClient[Any])
 

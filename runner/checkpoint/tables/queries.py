@@ -11,17 +11,7 @@ import msgspec
 
 from fencepost.runner.checkpoint.ops import Change
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import (
-    Attempt,
-    Endpoint,
-    Event,
-    Head,
-    Pool,
-    Run,
-    RunState,
-    Schedule,
-    SkipRange,
-)
+from fencepost.runner.checkpoint.records import Attempt, Endpoint, Event, Head, Pool, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.change_events import CHANGES, LATER_CHANGES

@@ -16,11 +16,7 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.tables.events import RETENTION_MS
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME
 from fencepost.runner.management.advice.caution import Edits
-from fencepost.runner.target_fields import (
-    FIELD_ROLES,
-    Role,
-    work_fields,
-)
+from fencepost.runner.target_fields import FIELD_ROLES, Role, work_fields
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
 

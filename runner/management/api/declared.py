@@ -17,11 +17,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.result_advice import ADVISERS
 from fencepost.runner.management.advice.second_run_warning import describe_repeat_by_catch_up
 from fencepost.runner.management.api.parameters import body_without_query
-from fencepost.runner.management.api.permissions import (
-    protect_global_rules,
-    require_access,
-    require_visible_runs,
-)
+from fencepost.runner.management.api.permissions import protect_global_rules, require_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import Change
 from fencepost.runner.management.api.resources.cluster import require_known_worker

@@ -6,9 +6,7 @@ from collections.abc import Collection
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.models.schedules import (
-    BlockedForm,
-)
+from fencepost.models.schedules import BlockedForm
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.limits import MAX_CHAIN

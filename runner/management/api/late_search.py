@@ -20,15 +20,7 @@ from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import lateness
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import (
-    coverage,
-    events,
-    job_deadlines,
-    queries,
-    slices,
-    task_counts,
-    time_jumps,
-)
+from fencepost.runner.checkpoint.tables import coverage, events, job_deadlines, queries, slices, task_counts, time_jumps
 from fencepost.runner.checkpoint.tables.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX
 from fencepost.runner.checkpoint.tables.required_chains import chains_through, shortest_limit_ms

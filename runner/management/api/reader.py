@@ -16,9 +16,7 @@ from fencepost.cluster.http.load_limits import LoopBudget
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.api.replies import (
-    json_reply,
-)
+from fencepost.runner.management.api.replies import json_reply
 from fencepost.runner.management.api.request_kinds import Page, Read, ReadContext
 from fencepost.runner.management.forms.log_url import render_log_url
 

@@ -14,11 +14,7 @@ from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import former_names, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
-from fencepost.runner.schedule_spec import (
-    EndpointSpec,
-    PoolSpec,
-    ScheduleSpec,
-)
+from fencepost.runner.schedule_spec import EndpointSpec, PoolSpec, ScheduleSpec
 
 
 def build_operation(body: ApplyBody) -> Generator[None, object, Apply]:

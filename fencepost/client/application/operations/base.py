@@ -6,25 +6,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias, TypeVar
 
-from fencepost.client.application.arguments import (
-    Duration,
-    to_seconds,
-)
-from fencepost.client.application.errors import (
-    NotFound,
-    OutcomeUnknown,
-    Refused,
-    Unavailable,
-    WaitTimeout,
-)
+from fencepost.client.application.arguments import Duration, to_seconds
+from fencepost.client.application.errors import NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from fencepost.client.application.retries import Retrier
 from fencepost.client.messages import Steps
 from fencepost.client.results import Result
 from fencepost.models.calls import Change, Read
-from fencepost.models.jobs import (
-    BASE64_NOT_DECODED,
-    JobForm,
-)
+from fencepost.models.jobs import BASE64_NOT_DECODED, JobForm
 from fencepost.models.outstanding import UnfinishedForm
 from fencepost.models.runs import ShowForm
 from fencepost.worker.task import interruptible_run

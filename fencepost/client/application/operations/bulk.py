@@ -7,29 +7,17 @@ from contextlib import suppress
 from typing import Unpack
 
 from fencepost.client import api, bulk
-from fencepost.client.application.arguments import (
-    Duration,
-    check_resolution,
-    to_whole_units,
-)
+from fencepost.client.application.arguments import Duration, check_resolution, to_whole_units
 from fencepost.client.application.change_warnings import log_warnings
-from fencepost.client.application.errors import (
-    NotDone,
-    OutcomeUnknown,
-)
+from fencepost.client.application.errors import NotDone, OutcomeUnknown
 from fencepost.client.application.operations.base import BaseOperations, read_rows
 from fencepost.client.application.options import BulkOptions, filter_query
-from fencepost.client.application.results import (
-    BulkResult,
-)
+from fencepost.client.application.results import BulkResult
 from fencepost.client.application.retries import Retrier, new_key, unsettled
 from fencepost.client.messages import Steps
 from fencepost.models.bulk import BatchResult, BulkAction, ItemResult, MatchesForm, RefusalForm
 from fencepost.models.calls import Change, Read
-from fencepost.models.resolutions import (
-    UNDO,
-    Decision,
-)
+from fencepost.models.resolutions import UNDO, Decision
 from fencepost.models.runs import RangeForm
 
 

@@ -9,23 +9,12 @@ from typing import Final, Unpack
 import msgspec
 
 from fencepost.client import api
-from fencepost.client.application.arguments import (
-    to_webhook_body,
-    without_none,
-)
+from fencepost.client.application.arguments import to_webhook_body, without_none
 from fencepost.client.application.change_warnings import log_warnings
-from fencepost.client.application.errors import (
-    Conflict,
-    NotDone,
-    OutcomeUnknown,
-    Refused,
-)
+from fencepost.client.application.errors import Conflict, NotDone, OutcomeUnknown, Refused
 from fencepost.client.application.operations.base import BaseOperations, Page, Pages, read_rows
 from fencepost.client.application.options import Filters, JobOptions, WebhookOptions, filter_query
-from fencepost.client.application.results import (
-    JobChange,
-    JobStatus,
-)
+from fencepost.client.application.results import JobChange, JobStatus
 from fencepost.client.application.retries import checked_key, new_key
 from fencepost.client.application.submission_checks import run_submission_checks
 from fencepost.client.application.submissions import (

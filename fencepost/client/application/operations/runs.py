@@ -5,27 +5,12 @@ from __future__ import annotations  # `help` then shows the public names of type
 from typing import Unpack
 
 from fencepost.client import api
-from fencepost.client.application.arguments import (
-    Duration,
-    check_resolution,
-    checked_run_id,
-    to_whole_units,
-)
+from fencepost.client.application.arguments import Duration, check_resolution, checked_run_id, to_whole_units
 from fencepost.client.application.operations.base import BaseOperations, Page, Pages, read_rows
 from fencepost.client.application.options import Filters, filter_query
-from fencepost.client.application.results import (
-    PendingDecision,
-    ResolveResult,
-    RunChange,
-    RunStatus,
-    RunSummary,
-)
+from fencepost.client.application.results import PendingDecision, ResolveResult, RunChange, RunStatus, RunSummary
 from fencepost.client.messages import Steps
-from fencepost.models.resolutions import (
-    RESOLVE,
-    Decision,
-    ResolveBody,
-)
+from fencepost.models.resolutions import RESOLVE, Decision, ResolveBody
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RangeForm, RerunBody, RunForm
 
 

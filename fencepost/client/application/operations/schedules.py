@@ -44,13 +44,7 @@ from fencepost.client.messages import Steps
 from fencepost.models.calls import Change
 from fencepost.models.common import ScheduleName
 from fencepost.models.definitions import Applied
-from fencepost.models.resolutions import (
-    RESOLVE_PERIOD,
-    RESOLVE_RANGE,
-    Decision,
-    ResolvePeriodBody,
-    ResolveRangeBody,
-)
+from fencepost.models.resolutions import RESOLVE_PERIOD, RESOLVE_RANGE, Decision, ResolvePeriodBody, ResolveRangeBody
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     DELETE_SCHEDULE,

@@ -8,14 +8,7 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.schedule_spec import (
-    AnyOf,
-    At,
-    Every,
-    ScheduleSpec,
-    at_times,
-    max_lateness_ms,
-)
+from fencepost.runner.schedule_spec import AnyOf, At, Every, ScheduleSpec, at_times, max_lateness_ms
 
 AT_HAS_PASSED: Final = "at_has_passed"
 TOO_MANY_INSTANTS: Final = "too_many_instants"

@@ -9,18 +9,11 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.cluster import (
-    REPLACE_VOTER,
-    REPORT_REFUSAL,
-    RefusalBody,
-    ReplaceBody,
-)
+from fencepost.models.cluster import REPLACE_VOTER, REPORT_REFUSAL, RefusalBody, ReplaceBody
 from fencepost.models.queries import LIST_WORKERS, NoQuery
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.management.api.parameters import (
-    body_without_query,
-)
+from fencepost.runner.management.api.parameters import body_without_query
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replace_voter import replace_disk
 from fencepost.runner.management.api.replies import json_reply

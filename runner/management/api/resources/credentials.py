@@ -35,9 +35,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import (
-    body_without_query,
-)
+from fencepost.runner.management.api.parameters import body_without_query
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.management.api.replies import json_reply

@@ -18,10 +18,7 @@ from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import fact_of
-from fencepost.runner.management.api.parameters import (
-    name_parts,
-    parse_before,
-)
+from fencepost.runner.management.api.parameters import name_parts, parse_before
 from fencepost.runner.management.api.permissions import may_access, may_read_every_target, may_read_output, visible_run
 from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router

@@ -31,21 +31,14 @@ from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api import backfill, why
 from fencepost.runner.management.api.dependency_chains import DependencyChains, describe_slot_holder
-from fencepost.runner.management.api.parameters import (
-    namespaced_body,
-    time_ms,
-)
+from fencepost.runner.management.api.parameters import namespaced_body, time_ms
 from fencepost.runner.management.api.permissions import live_schedule, may_access
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import OwnerRequest, Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.blocked import waiting_for_upstream_form
 from fencepost.runner.management.forms.due_times import past_until_ms
-from fencepost.runner.management.forms.occurrence_lists import (
-    occurrence_forms,
-    planned_until_ms,
-    with_upstream_note,
-)
+from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
 from fencepost.runner.management.forms.periods import held_ahead, with_held_periods
 from fencepost.runner.planning.due_schedules import due_after_unfreeze
 from fencepost.runner.schedule_spec import Every, ServedPeriod

@@ -42,11 +42,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice import restored_work
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.batches import submit_batch
-from fencepost.runner.management.api.parameters import (
-    bad_request,
-    body_without_query,
-    check_statement,
-)
+from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_statement
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
 from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
 from fencepost.runner.management.api.ports import Voter

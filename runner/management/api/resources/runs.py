@@ -25,13 +25,7 @@ from fencepost.models.queries import (
     RunOrRange,
     RunsQuery,
 )
-from fencepost.models.runs import (
-    RERUN,
-    RerunBody,
-    ShowForm,
-    SpanForm,
-    WaitingForm,
-)
+from fencepost.models.runs import RERUN, RerunBody, ShowForm, SpanForm, WaitingForm
 from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
@@ -79,11 +73,7 @@ from fencepost.runner.management.api.parameters import (
     parse_before,
     time_ms,
 )
-from fencepost.runner.management.api.permissions import (
-    may_read_output,
-    redact_output,
-    visible_run,
-)
+from fencepost.runner.management.api.permissions import may_read_output, redact_output, visible_run
 from fencepost.runner.management.api.pool_queues import count_queues, uncounted_queues
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (

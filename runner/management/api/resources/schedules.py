@@ -22,13 +22,7 @@ from fencepost.models.queries import (
     NoQuery,
     SchedulesQuery,
 )
-from fencepost.models.schedules import (
-    DISABLE_SCHEDULE,
-    TRIGGER_SCHEDULE,
-    DisableBody,
-    ManualBody,
-    TriggerPreview,
-)
+from fencepost.models.schedules import DISABLE_SCHEDULE, TRIGGER_SCHEDULE, DisableBody, ManualBody, TriggerPreview
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
@@ -36,12 +30,7 @@ from fencepost.runner.ids import NAME
 from fencepost.runner.management.api import parameters, trigger
 from fencepost.runner.management.api.apply import prepare, prepare_retry, preview
 from fencepost.runner.management.api.apply_request import check_options, check_request
-from fencepost.runner.management.api.parameters import (
-    bad_request,
-    decode_query,
-    name_parts,
-    namespaced_body,
-)
+from fencepost.runner.management.api.parameters import bad_request, decode_query, name_parts, namespaced_body
 from fencepost.runner.management.api.permissions import live_schedule, may_access, protect_global_rules
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read, ReadContext

@@ -7,12 +7,7 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.deliveries import (
-    REDELIVER,
-    NotifyForm,
-    RedeliverBody,
-    RedeliveryForm,
-)
+from fencepost.models.deliveries import REDELIVER, NotifyForm, RedeliverBody, RedeliveryForm
 from fencepost.models.queries import LIST_DELIVERIES, LIST_ENDPOINTS, LIST_RULES, DeliveriesQuery, NamesQuery
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
 from fencepost.runner.checkpoint.records import RunState, Schedule
@@ -21,11 +16,7 @@ from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.notifications import count_pending_notifications
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.api import deliveries, parameters
-from fencepost.runner.management.api.parameters import (
-    body_without_query,
-    name_parts,
-    parse_before,
-)
+from fencepost.runner.management.api.parameters import body_without_query, name_parts, parse_before
 from fencepost.runner.management.api.permissions import require_visible_runs
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router

@@ -18,11 +18,7 @@ from fencepost.runner.management.deployment.checks.times import has_ended
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import (
-    AppliedBy,
-    Manual,
-    ScheduleSpec,
-)
+from fencepost.runner.schedule_spec import AppliedBy, Manual, ScheduleSpec
 from fencepost.runner.target_fields import task_or_work_of, work_of
 
 

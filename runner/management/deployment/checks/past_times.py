@@ -23,9 +23,7 @@ from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Finding
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec, at_times
-from fencepost.runner.target_fields import (
-    action_of,
-)
+from fencepost.runner.target_fields import action_of
 from fencepost.worker.protocol import Target
 
 

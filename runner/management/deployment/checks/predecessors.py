@@ -5,11 +5,7 @@ from collections.abc import Iterator, Sequence
 from fencepost.runner.checkpoint.tables import predecessors
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
-from fencepost.runner.schedule_spec import (
-    After,
-    ScheduleSpec,
-    changed_keys,
-)
+from fencepost.runner.schedule_spec import After, ScheduleSpec, changed_keys
 
 
 def check_predecessors(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:

@@ -19,9 +19,7 @@ from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, ScheduleSpec
-from fencepost.runner.target_fields import (
-    program_of,
-)
+from fencepost.runner.target_fields import program_of
 
 _MAX_PAIRS_PER_PROGRAM: Final = 4
 """More pairs of a new and a pruned schedule suggest that the program has a schedule for each tenant."""

@@ -58,16 +58,7 @@ from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.moves import Placed
 from fencepost.runner.planning.replanning import taken_until_ms
-from fencepost.runner.schedule_spec import (
-    After,
-    AnyOf,
-    At,
-    Cron,
-    Every,
-    FullName,
-    ScheduleSpec,
-    ServedPeriod,
-)
+from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, FullName, ScheduleSpec, ServedPeriod
 
 _UpstreamChange: TypeAlias = Literal["renamed", "replaced"]
 

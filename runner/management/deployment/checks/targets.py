@@ -9,9 +9,7 @@ from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.params import default_target, has_required_params
-from fencepost.runner.schedule_spec import (
-    ScheduleSpec,
-)
+from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import TaskTarget
 
 

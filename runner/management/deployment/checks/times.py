@@ -12,16 +12,7 @@ from fencepost.runner.management.definitions.schedule import calendar_warnings
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.due_times import past_until_ms
-from fencepost.runner.schedule_spec import (
-    After,
-    AnyOf,
-    At,
-    Manual,
-    OnEvents,
-    ScheduleSpec,
-    at_times,
-    max_lateness_ms,
-)
+from fencepost.runner.schedule_spec import After, AnyOf, At, Manual, OnEvents, ScheduleSpec, at_times, max_lateness_ms
 
 
 def check_calendar_ends(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
