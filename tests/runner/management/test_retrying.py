@@ -9,7 +9,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.tables import retrying
-from fencepost.runner.management.api import retrying as retrying_api
+from fencepost.runner.management.api import probes
 from fencepost.runner.schedule_spec import At, Retry
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
@@ -171,7 +171,7 @@ def test_a_schedule_is_listed_but_no_webhook(monkeypatch):
         assert await serve(worker, 1, failing(worker), http_status=503) == [{}]
         (found,) = status(one).conditions
         assert found.cause.startswith("1 run of demo/tick is being retried.")
-        monkeypatch.setattr(retrying_api, "MAX_LISTED", 0)
+        monkeypatch.setattr(probes, "MAX_LISTED", 0)
         assert names(one) == ["more_problems"]
 
     run(scenario)
@@ -189,7 +189,7 @@ def test_the_cost_is_flat_in_the_number_of_waiting_jobs(monkeypatch):
             await serve(worker, 1, failing(worker, retry_in_ms=3_600_000))
             form, later_ms = status(one), one.clock.wall_ms() + retrying.FAILING_FOR_MS
             with counting(one.log.db) as cost:
-                (found,) = retrying_api.with_retrying(one.log.db, form, OPERATOR, later_ms).retrying
+                (found,) = probes.with_retrying(one.log.db, form, OPERATOR, later_ms).retrying
             assert (found.count, found.has_more, found.keeps_failing) == (10, True, True)
             costs.append(cost)
         assert costs[1].ratio_to(costs[0]) < 1.2
