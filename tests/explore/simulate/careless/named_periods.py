@@ -17,13 +17,17 @@ def _argument(per, day):
 class NamedPeriods:
     """A part of `CarelessScenario`. Each action names the period of the next occurrence, or one of an earlier day."""
 
+    _named_ahead = ()  # the coming occurrences that were named
+
     def _named_day(self, days_ago):
         """Return the `per` and a date of the period to name; None without `once`."""
         terms = self._releases[-1].terms
         if terms.per is None:
             return None
         if days_ago is None:
-            return terms.per, next(terms.timetable.after(self._now())).date()
+            coming = next(terms.timetable.after(self._now()))
+            self._named_ahead += (coming,)
+            return terms.per, coming.date()
         return terms.per, self._now().astimezone(ZoneInfo(terms.timetable.zone)).date() - timedelta(days=days_ago)
 
     async def do_trigger_period(self, account, days_ago):

@@ -64,7 +64,8 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
             if not (await self.cluster.get("/v1/unknown"))[1]:
                 break
             await asyncio.sleep(24 * HOUR_S)
-        resumes = max(next(each.terms.timetable.after(self._now())) for each in self._releases)
+        disturbed_until = max([self._now(), *self._named_ahead])
+        resumes = max(next(each.terms.timetable.after(disturbed_until)) for each in self._releases)
         period_s = PERIOD_HOURS[self._releases[-1].terms.unit] * HOUR_S
         await asyncio.sleep((resumes - self._now()).total_seconds() + 1.2 * period_s + 72 * HOUR_S + 600)
 
