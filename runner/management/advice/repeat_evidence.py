@@ -428,7 +428,10 @@ def _under_once(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, 
         return evidence
     first, last = local_date(work[0], first_s), local_date(work[1], last_s)
     dates = Dates(period_dates(once.per, first).first, period_dates(once.per, last).last)
-    return once_evidence.narrow(db, schedule, evidence, dates)
+    narrowed = once_evidence.narrow(db, schedule, evidence, dates)
+    if work[0] < coverage_of(schedule).created_ms:  # `once` has no record of who did the work until then
+        return replace(narrowed, retimed_ms=evidence.retimed_ms)
+    return narrowed
 
 
 def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:
