@@ -4,14 +4,13 @@ The worker writes `REQUEST` to the attempt's output folder and this process writ
 The two sides may be different versions, so these files may only gain optional fields.
 """
 
-import asyncio
 import faulthandler
 import fcntl
 import json
 import os
 import sys
 from collections.abc import Callable
-from contextlib import ExitStack, nullcontext
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from importlib import import_module
@@ -20,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from fencepost.worker.engine import forks, process_lock, task_result
-from fencepost.worker.engine.lifespans import BackgroundLoop, Lifespans
 from fencepost.worker.engine.open_files import flush_at_exit
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
@@ -45,31 +43,6 @@ if TYPE_CHECKING:
 REQUEST: Final = "request.json"
 UNCALLED: Final = "uncalled"
 """A marker file that the worker creates and this process deletes just before the call. It holds the boot ID."""
-
-
-class IsolatedLifespans:
-    """Enters and leaves the lifespans that this process's imports registered, from its main thread."""
-
-    def __init__(self, task_loop: asyncio.AbstractEventLoop | None) -> None:
-        """`task_loop` is None for a blocking task. The lifespans then get a loop in another thread."""
-        self._lifespans = Lifespans()
-        self._loop = task_loop
-        self._background = ExitStack()
-
-    def enter(self) -> None:
-        """Raises LifespanFailed."""
-        if not self._lifespans:
-            return
-        is_blocking = self._loop is None
-        loop = self._loop = self._loop or asyncio.new_event_loop()
-        loop.run_until_complete(self._lifespans.enter())
-        if is_blocking and self._lifespans.has_async:
-            self._background.enter_context(BackgroundLoop(loop))
-
-    def leave(self) -> None:
-        if self._lifespans and self._loop is not None:
-            self._background.close()
-            self._loop.run_until_complete(self._lifespans.leave())
 
 
 class Request(TypedDict):
@@ -204,7 +177,7 @@ def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
     """
     import asyncio  # noqa: PLC0415 - see above
 
-    from fencepost.worker.engine.task_process import IsolatedLifespans  # noqa: PLC0415 - it imports asyncio
+    from fencepost.worker.engine.isolated_lifespans import IsolatedLifespans  # noqa: PLC0415 - it imports asyncio
 
     # Closing the runner waits for leftover asyncio tasks, which may ignore cancellation.
     with asyncio.Runner() if call.is_async else nullcontext() as runner:
