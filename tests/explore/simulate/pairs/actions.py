@@ -376,11 +376,18 @@ class Operator:
         await self._command("backfill", f"{WEBHOOK_NAMESPACE}/sync", *self._span())
 
     async def backfill(self, override=None, schedule=None):
-        options = [f"--{override}"] if override else []
+        schedule, span, flags = schedule or self._schedule, self._span(), [override] if override else []
         alive = {each.work for each in self._oracle.launches() if each.known == ALIVE}
-        outcome = await self._command("backfill --include-skipped", schedule or self._schedule, *self._span(), *options)
+        if self.uses_python:
+            since, until = map(datetime.fromisoformat, span[1::2])
+            options = dict.fromkeys(["include_skipped", *flags], True)
+            outcome = await self._call("backfill", schedule, since=since, until=until, **options)
+        else:
+            outcome = await self._command(
+                "backfill --include-skipped", schedule, *span, *(f"--{each}" for each in flags)
+            )
         runs = {each["run_id"]: each for each in await list_runs(self._cluster)}
-        for run_id in outcome.value["runs"] if outcome.succeeded else ():
+        for run_id in interfaces.as_json(outcome.value)["runs"] if outcome.succeeded else ():
             work = work_of(runs[run_id])
             self._oracle.require(work not in alive, f"rule 3: `backfill` queued a job that is known to be live: {work}")
             self._oracle.requested("backfill", work, _OVERRIDES.get(override, ()))
