@@ -1,4 +1,4 @@
-"""Requests and responses for rerunning, cancelling and resolving many runs (docs/incidents/rerun-and-cancel-in-bulk.md)."""
+"""Requests and responses for rerunning, cancelling and resolving many runs (docs/jobs/run-work-again.md)."""
 
 from typing import Annotated, Final, Literal, TypeAlias
 

@@ -1,4 +1,4 @@
-"""Requests and responses for resolving work that ended without success (docs/reference/required-work.md)."""
+"""Requests and responses for resolving work that ended without success (docs/jobs/run-work-again.md)."""
 
 from typing import Final, Literal, TypeAlias
 

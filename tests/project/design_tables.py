@@ -35,7 +35,6 @@ PAGES = {
     DOCS / "reference" / "configuration.md": [*configuration_reference.FORMS],
     DOCS / "reference" / "helm-chart.md": ["chart_values"],
     DOCS / "reference" / "metrics-and-health-checks.md": [*metrics_reference.GROUPS],
-    DOCS / "reference" / "required-work.md": ["cautions"],
     DOCS / "reference" / "run-states.md": ["run_states", "attempt_path", "outcomes"],
 }
 """The generated tables and diagrams within written pages. `test_safety_page.py` checks the safety page's."""
@@ -62,7 +61,6 @@ def regenerate_tables(page: str) -> str:
     """Return a page's text with its marked tables regenerated from the code."""
     tables = {
         "outcomes": outcomes,
-        "cautions": cautions,
         "run_states": diagrams.draw_run_states,
         "attempt_path": diagrams.draw_attempt_path,
         "trusted_sizes": lambda: trusted_files.sizes_table(page),
@@ -79,6 +77,7 @@ def generated_pages() -> dict[Path, str]:
     timing = ("Key", "Default", "Description")
     pages = {
         "internals/state-machines.md": ("## Attempts", attempts(), "## Runs", runs()),
+        "reference/cautions.md": (cautions(),),
         "reference/conditions.md": (conditions(),),
         "reference/http-routes.md": (http_reference.render(),),
         "reference/permissions.md": (access(),),

@@ -7,6 +7,14 @@ INTRODUCTIONS = {
 [Run states](../reference/run-states.md) defines the states, and the [runner \
 design](../../runner/DESIGN.md#state-machines) the commands. *Unless* lists the reasons for a rejection, in the \
 order of evaluation.""",
+    "reference/cautions.md": """\
+# Reasons for caution
+
+A [caution](../jobs/run-work-again.md#cautions) says why a command could repeat work. In JSON, an outstanding item, \
+its `action` and a run's details each have a list of `reasons`. A reason has a code from this table, its facts, and \
+its sentence as `text`. One that comes from a dependant names the affected schedules in `dependants`. `caution` \
+joins those sentences, and an item's `note` repeats them. The last column shows whether the reason sets the item's \
+`may_have_run`. The wording may change, and later releases may add codes.""",
     "reference/conditions.md": """\
 # Conditions
 

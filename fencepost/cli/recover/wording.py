@@ -11,7 +11,7 @@ from fencepost.models.resolutions import outcome_text
 from fencepost.models.resolve_commands import format_resolve
 
 OVERRIDES: Final = cite("docs/jobs/run-work-again.md#overrides")
-ONCE_GUIDE: Final = cite("docs/reference/once-commands.md")
+ONCE_GUIDE: Final = cite("docs/jobs/once.md#a-second-run")
 RESTORE_GUIDE: Final = cite("docs/incidents/disaster-recovery.md#after-the-restore")
 _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "overlap": "an earlier run had not finished",

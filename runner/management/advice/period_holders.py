@@ -119,7 +119,7 @@ def advise_force(commit: Commit, schedule: Schedule, record: Run | SkipRange) ->
     """Return how to run blocked work nevertheless. Print it only after the caution of `reason_of`."""
     at_ms = record.first_ms if isinstance(record, SkipRange) else record.scheduled_for_ms
     if at_ms is None or schedule.deleted_ms is not None or backfill_unsupported_reason(schedule, replays=True):
-        return "If it was not done, `fencepost docs reference/once-commands` explains how to force a run."
+        return "If it was not done, `fencepost docs jobs/once#a-second-run` explains how to force a run."
     at = format_timestamp(at_ms)
     action = ActionForm(verb="backfill", schedule=schedule.spec.qualified_name, first=at, last=at)
     command = offer(commit, replace(action, include_skipped=True, force=True)).command

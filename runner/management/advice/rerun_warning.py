@@ -32,7 +32,7 @@ from fencepost.worker.protocol import Target
 
 _PERIOD_IS_HELD: Final = (
     "its period of `once` is held or possibly held, so the rerun will be skipped;"
-    " `fencepost docs reference/once-commands` explains how to force a run"
+    " `fencepost docs jobs/once#a-second-run` explains how to force a run"
 )
 
 

@@ -49,7 +49,7 @@ from fencepost.runner.planning.moves import Placed
 
 MAX_EXAMINED: Final = 400
 """How many occurrences, or records of an `id`, one search reads. A year has fewer days."""
-_MANUAL: Final = "`fencepost docs reference/once-commands` explains how to force a run"
+_MANUAL: Final = "`fencepost docs jobs/run-work-again#forcing-a-manual-run` explains how to force a run"
 
 
 class Objection(NamedTuple):
