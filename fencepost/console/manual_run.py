@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from fencepost.client import api
@@ -9,11 +10,46 @@ from fencepost.console.cautions import load_second_run
 from fencepost.console.chains import Fetch
 from fencepost.console.context import PageContext
 from fencepost.console.output import fetch_failure_lines
-from fencepost.console.param_form import param_input, submitted_values
-from fencepost.console.unsettled_runs import unsettled_runs
+from fencepost.models.params import Param, ParamValue, param_text
+from fencepost.models.runs import RunForm
 from fencepost.models.schedules import ManualBody, Triggered, TriggerPreview
 
 MAX_UNSETTLED: Final = 2
+_PARAM_PREFIX: Final = "param."
+MAX_SEARCHED: Final = 20
+_UNSUCCESSFUL: Final = frozenset({"Failed", "Quiesced"})
+
+
+@dataclass(frozen=True, slots=True)
+class ParamInput:
+    """One form control: a menu if it has `choices`, and required if it has no `default`."""
+
+    name: str
+    field: str
+    hint: str
+    default: str | None
+    choices: list[str]
+    is_integer: bool
+
+
+def param_input(name: str, param: Param) -> ParamInput:
+    """Describe the form input for a schedule's parameter: field name, hint, default and choices, as text."""
+    choices = param.choices or ((True, False) if param.type == "boolean" else ())
+    return ParamInput(
+        name=name,
+        field=_PARAM_PREFIX + name,
+        hint=", ".join(filter(None, (param.description, "required" if param.default is None else None))),
+        default=None if param.default is None else param_text(param.default),
+        choices=list(map(param_text, choices)),
+        is_integer=param.type == "integer",
+    )
+
+
+def submitted_values(form: Mapping[str, str]) -> dict[str, ParamValue]:
+    """Return the form's parameter values as text; the voters convert and validate them."""
+    return {
+        field.removeprefix(_PARAM_PREFIX): value for field, value in form.items() if field.startswith(_PARAM_PREFIX)
+    }
 
 
 async def load_dialog(ctx: PageContext) -> Mapping[str, object]:
@@ -79,3 +115,25 @@ def describe_result(result: Triggered) -> str:
         shifted = f", which is shifted to {result.shifted_to}" if result.shifted_to else ""
         queued += f" It replaces the occurrence due {result.replaces}{shifted}."
     return " ".join([queued, *(f"Warning: {each}." for each in result.warnings or ())])
+
+
+async def unsettled_runs(ctx: PageContext, schedule: str) -> list[RunForm]:
+    """Fetch a schedule's newest run that waits for a retry, its newest Unknown one, and its latest if that failed."""
+    pending, unknown, recent = await asyncio.gather(
+        *(
+            ctx.fetch(api.runs(schedule=schedule, state=each, limit=MAX_SEARCHED))
+            for each in ("Pending", "Unknown", None)
+        )
+    )
+    retries = [each for each in pending.rows if each.attempts and each.attempts[-1].state in _UNSUCCESSFUL]
+    held = [each for each in unknown.rows[:1] if each.run_id and not await _is_released(ctx, each.run_id)]
+    occurrences = [each for each in recent.rows if each.scheduled_for]
+    failed = [each for each in occurrences[:1] if each.state in _UNSUCCESSFUL and not each.outstanding]
+    found = (*retries[:1], *held, *failed)
+    return [each for each in found if isinstance(each, RunForm) and not each.resolution]
+
+
+async def _is_released(ctx: PageContext, run_id: str) -> bool:
+    """Return whether an Unknown run needs nobody. A list does not show that."""
+    run = (await ctx.fetch(api.run(run_id))).value
+    return run is not None and any(attempt.released for attempt in run.attempts[-1:])

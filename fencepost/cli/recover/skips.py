@@ -26,12 +26,7 @@ from fencepost.models.common import ActionForm
 from fencepost.models.decisions import DecisionForm
 from fencepost.models.marks import OUTDATED
 from fencepost.models.outstanding import OutstandingForm
-from fencepost.models.resolutions import (
-    DONE,
-    RESOLVE_RANGE,
-    Outcome,
-    ResolveRangeBody,
-)
+from fencepost.models.resolutions import DONE, RESOLVE_RANGE, Outcome, ResolveRangeBody
 from fencepost.models.resolve_commands import format_resolve
 from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import (
