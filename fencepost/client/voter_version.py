@@ -16,6 +16,7 @@ from fencepost.client.messages import NotSent, Request, Response, ResponseLost, 
 from fencepost.failover.selector import VoterSelector
 from fencepost.manual import cite
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION, MIN_VERSION_PARAMETER
+from fencepost.models.queries import LIST_DECISIONS
 
 _UNCHECKED_PATHS: Final = ("/v1/backup", "/v1/join", "/v1/voters/join")
 """Downloads and invitations. Their transport or credential cannot read a status, and any release's backup is valid."""
@@ -26,6 +27,10 @@ _UNKNOWN_NAME: Final = re.compile(
 )
 """How voters refuse a route, parameter or field of a later release. A mistyped field reads the same."""
 _MAY_BE_OLDER: Final = "If a voter runs an older release than this client, upgrade all voters first."
+_NO_DECISIONS: Final = (
+    "A voter runs a release before 0.12.0, which cannot list what awaits a decision; upgrade all voters."
+    " Meanwhile, use `fencepost unknown` and `fencepost runs --outstanding`."
+)
 
 
 class _Voter(msgspec.Struct):
@@ -62,7 +67,7 @@ def _settle(request: Request, response: Response | None) -> Steps[Response | Non
         body = msgspec.json.decode(request.body, type=dict[str, msgspec.Raw])
         body.pop("sources", None)
         response = yield replace(request, body=msgspec.json.encode(body))
-    return _with_upgrade_hint(response)
+    return _with_upgrade_hint(request, response)
 
 
 def _rejects_sources(response: Response) -> bool:
@@ -102,12 +107,13 @@ def _read_status(request: Request) -> Steps[_Status | None]:
         return None
 
 
-def _with_upgrade_hint(response: Response | None) -> Response | None:
+def _with_upgrade_hint(request: Request, response: Response | None) -> Response | None:
     """Add the likely cause to the refusal of a route, parameter or field that the voter does not know."""
     if response is None or response.status not in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND}:
         return response
     detail = response.problem.detail
     if response.is_from_intermediary or not _UNKNOWN_NAME.match(detail):
         return response
-    problem = json.loads(response.body) | {"detail": f"{detail} {_MAY_BE_OLDER}"}
+    lacks_decisions = response.status == HTTPStatus.NOT_FOUND and request.target.startswith(LIST_DECISIONS.path)
+    problem = json.loads(response.body) | {"detail": _NO_DECISIONS if lacks_decisions else f"{detail} {_MAY_BE_OLDER}"}
     return replace(response, body=json.dumps(problem).encode())

@@ -51,7 +51,7 @@ async def test_with_an_owner_that_lacks_the_route_only_its_parts_say_so():
         assert section(overview, "verdict").startswith("No known problem")
         assert "ops/" in section(overview, "next")
         for text in (section(overview, "undecided"), await site.get("decisions"), await site.get("review")):
-            assert "upgrade all voters first" in text
+            assert ("before 0.12.0" in text, "no such path" in text) == (True, False)
             assert not re.search("Nothing (awaits|is left)", text)
         assert "runs?state=Quiesced" in await site.get("review")
 
