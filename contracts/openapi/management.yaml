@@ -8784,9 +8784,6 @@ components:
         at:
           description: when it was due or triggered; the first occurrence of a range.
           type: string
-        shifted_to:
-          description: in lists, present if `shift` moves the occurrence from `at` to this time.
-          type: string
         until:
           description: the last occurrence of a range; null if there is only one.
           type:

@@ -29,7 +29,6 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         task: null for other targets.
         run_id: null for a range.
         at: when it was due or triggered; the first occurrence of a range.
-        shifted_to: in lists, present if `shift` moves the occurrence from `at` to this time.
         until: the last occurrence of a range; null if there is only one.
         state: of the run; `Skipped` for a range.
         reason: reason code for the state.
@@ -53,7 +52,6 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     task: str | None = None
     run_id: str | None
     at: str
-    shifted_to: str | UnsetType = UNSET
     until: str | None = None
     count: int = 1
     state: str

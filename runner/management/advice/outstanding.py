@@ -191,7 +191,6 @@ def describe_cached(
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = replace(
         _without_advice(schedule, record),
-        shifted_to=_shifted_time(db, schedule, record),
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
         guidance=_sentences(_note_time(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
