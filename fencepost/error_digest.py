@@ -3,7 +3,8 @@
 A person answers once for all jobs with the same digest. A wrong merge can therefore repeat or lose work, while a wrong
 split only costs another question. So the whole text counts, with every frame and cause of a traceback, except:
 
-- values from the job's own ID and arguments, where the text does not use them as a code, host, port or word of a path;
+- values from the job's own ID and arguments, where the text does not use them as a code, host, port or word of a path.
+  Which argument a value came from still counts: a mail that fails at its second recipient has reached the first;
 - values that never tell failures apart: UUIDs, times, the addresses of Python objects and the names of mailboxes.
 
 The owner digests the stored text. A worker that must truncate a text adds the digest of the whole.
@@ -11,9 +12,11 @@ Keepers import this module, so it may depend only on the standard library.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from itertools import islice
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 MAX_WHOLE_BYTES: Final = 980
@@ -56,11 +59,11 @@ class Identifiers(NamedTuple):
     """What identifies a job.
 
     Attributes:
-        values: its ID, and the numbers, IDs and email addresses among its arguments.
+        masks: for its ID and each number, ID and email address among its arguments, a text that names only its place.
         labels: the words after which even a short number is an identifier, as in "order 503".
     """
 
-    values: frozenset[str] = frozenset()
+    masks: Mapping[str, str] = MappingProxyType({})
     labels: frozenset[str] = frozenset()
 
 
@@ -69,19 +72,23 @@ ANONYMOUS: Final = Identifiers()
 
 def find_identifiers(job_id: str | None, arguments: Mapping[str, object]) -> Identifiers:
     """Collect the identifiers of a job, given its arguments as JSON values."""
-    values, labels = set[str](), {*_IDENTIFYING_WORDS, "for", "of"}
-    for name, value in islice(_leaves("", {"id": job_id, "": arguments}), _MAX_ARGUMENTS):
+    masks, labels = dict[str, str](), {*_IDENTIFYING_WORDS, "for", "of"}
+    seen = Counter[str]()
+    # The ID comes last, because it may be made of several arguments.
+    for name, value in (*islice(_leaves("", arguments), _MAX_ARGUMENTS), *_leaves("id", job_id)):
         words = _words(name)
         if _DISTINGUISHING_WORDS.intersection(words):
             continue
         labels.update(words)
         tokens = re.findall(_CANDIDATE, value[:_MAX_MASKED_CHARS])
-        values.update(token for token in tokens if "@" in token)
+        found = [value] if _IDENTIFYING_WORDS.intersection(words) else []
+        found += [token for token in tokens if "@" in token]
         if " " not in value:  # the numbers in a sentence identify nothing
-            values.update(re.findall(_NUMBER, value[:_MAX_MASKED_CHARS]))
-        if _IDENTIFYING_WORDS.intersection(words):
-            values.add(value)
-    return Identifiers(frozenset(values), frozenset(labels))
+            found += re.findall(_NUMBER, value[:_MAX_MASKED_CHARS])
+        seen[name] += 1
+        for n, each in enumerate(found):
+            masks.setdefault(each, f"{_MASK}{name} {seen[name]} {n}{_MASK}")
+    return Identifiers(masks, frozenset(labels))
 
 
 def _leaves(name: str, value: object) -> Iterator[tuple[str, str]]:
@@ -123,26 +130,26 @@ def _mask_token(match: re.Match[str], identifiers: Identifiers) -> str:
     after = text[match.end() : match.end() + _CONTEXT_CHARS]
     is_in_path = before.endswith("/")
     if re.fullmatch(_EMAIL, token) and not before.endswith("//") and not re.match(r":\d", after):
-        if token in identifiers.values:
-            return _MASK
+        if token in identifiers.masks:
+            return identifiers.masks[token]
         # The domain of an address that the job was not given may be a host.
         return token if is_in_path else _MASK + token[token.index("@") :]
-    if not identifiers.values or ("." in token and not is_in_path):
+    if not identifiers.masks or ("." in token and not is_in_path):
         return token  # a host name, an IP address or a version
     if re.search(_BEFORE_HOST_OR_PORT, before, re.IGNORECASE) or re.match(_AFTER_HOST, after):
         return token
-    if token in identifiers.values and not token.isdigit():
-        return token if _last_word(before) in _DISTINGUISHING_WORDS else _MASK
+    if token in identifiers.masks and not token.isdigit():
+        return token if _last_word(before) in _DISTINGUISHING_WORDS else identifiers.masks[token]
     # As in `(1213, 'Deadlock found')`, an exception's first argument is often a code.
     is_first_argument = before.endswith("(") and after.startswith(",")
 
     def mask_number(number: re.Match[str]) -> str:
         word = _last_word(before + token[: number.start()])
-        if number[0] not in identifiers.values or word in _DISTINGUISHING_WORDS or is_first_argument:
+        if number[0] not in identifiers.masks or word in _DISTINGUISHING_WORDS or is_first_argument:
             return number[0]
         is_labelled = word in identifiers.labels
         is_unambiguous = token.isdigit() and len(token) >= _SHORTEST_UNAMBIGUOUS
-        return _MASK if is_in_path or is_labelled or is_unambiguous else number[0]
+        return identifiers.masks[number[0]] if is_in_path or is_labelled or is_unambiguous else number[0]
 
     return re.sub(_NUMBER, mask_number, token)
 
@@ -161,9 +168,16 @@ def truncation_note(whole: str, identifiers: Identifiers = ANONYMOUS) -> str:
 
 def digest_stored_error(stored: str, identifiers: Identifiers) -> str | None:
     """Return the digest of the error of which this text was stored; None if it may be truncated and has no digest."""
-    is_traceback = stored.startswith(TRACEBACK)
-    if note := re.search(rf"\n{_NOTE}\Z" if is_traceback else rf"\A{_NOTE}\n", stored):
+    if note := _find_note(stored):
         return note[1]
-    if len(stored.encode()) > MAX_WHOLE_BYTES or (is_traceback and re.search(_SHORTENED, stored)):
-        return None
-    return digest_error(stored, identifiers)
+    return None if may_be_truncated(stored) else digest_error(stored, identifiers)
+
+
+def may_be_truncated(stored: str) -> bool:
+    if _find_note(stored) or len(stored.encode()) > MAX_WHOLE_BYTES:
+        return True
+    return stored.startswith(TRACEBACK) and re.search(_SHORTENED, stored) is not None
+
+
+def _find_note(stored: str) -> re.Match[str] | None:
+    return re.search(rf"\n{_NOTE}\Z" if stored.startswith(TRACEBACK) else rf"\A{_NOTE}\n", stored)

@@ -3,6 +3,7 @@
 import errno
 import os
 import random
+import re
 import smtplib
 import subprocess
 import traceback
@@ -42,6 +43,29 @@ def stored_digest(function, job_id=None, **arguments):
 def assert_grouped_by_kind(digests_by_kind):
     assert {kind: len(digests) for kind, digests in digests_by_kind.items()} == dict.fromkeys(digests_by_kind, 1)
     assert len(set().union(*digests_by_kind.values())) == len(digests_by_kind)
+
+
+@pytest.mark.parametrize("padding", ["", "x" * 2_000], ids=["whole", "truncated"])
+@pytest.mark.parametrize(
+    "arguments_of",
+    [
+        lambda n: {"to": [f"ann{n}@example.org", f"bob{n}@example.org"]},
+        lambda n: {"to": f"ann{n}@example.org,bob{n}@example.org"},
+        lambda n: {"payer": 1_000 + n, "payee": 2_000 + n},
+    ],
+    ids=["list", "text", "fields"],
+)
+def test_a_failure_at_the_second_party_is_not_one_at_the_first(arguments_of, padding):
+    def digest(n, refused):
+        arguments = arguments_of(n)
+        parties = re.findall(r"[\w@.]*\d[\w@.]*", str(list(arguments.values())))
+
+        def serve(**_):
+            raise RuntimeError(f"refused {parties[refused]} {padding}")
+
+        return stored_digest(serve, "-".join(parties), **arguments)
+
+    assert_grouped_by_kind({refused: {digest(n, refused) for n in range(5)} for refused in (0, 1)})
 
 
 def like_requests(cause):
