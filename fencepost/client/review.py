@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.client.records import is_manual, may_be_complete, parameter_assignments
 from fencepost.client.rerun_dependants import describe_starts, describe_warnings
+from fencepost.error_digest import may_be_truncated
 from fencepost.models.bulk import RerunBatchBody
 from fencepost.models.jobs import JobForm
 from fencepost.models.reason_codes import CODES
@@ -20,6 +21,14 @@ RUN_MEANS: Final = "none of it was done"
 """What a person states by running work again. A plain "no" is also true of half a batch, which a rerun repeats."""
 STILL_WANTED: Final = "Is it still wanted?"
 """The question before cancelled work is run. That it was not done may be just what its canceller wanted."""
+TRUNCATED: Final = (
+    "The error was too long to store whole, so errors that look alike may differ in the part that was cut."
+    " The worker's log has a task's whole error, and the run's output has a command's."
+)
+
+
+def has_truncated_error(run: ShowForm) -> bool:
+    return any(may_be_truncated(each.tail) for each in run.attempts)
 
 
 def version_of(run: ShowForm) -> str:
@@ -103,7 +112,7 @@ def describe_doubts(run: ShowForm) -> list[str]:
 
 def _describe_partly_done(event: EventForm) -> str:
     words = f': "{_without_backticks(event.evidence)}"' if event.evidence else ""
-    return f"Reported as partly done by {event.actor} at {event.at}{words}. A rerun would repeat that part."
+    return f"Reported as partly done by {event.actor} at {event.at}{words}."
 
 
 def describe_rerun(run: ShowForm, *, in_group: bool = False) -> list[str]:

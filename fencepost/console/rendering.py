@@ -13,7 +13,7 @@ from markupsafe import Markup
 
 from fencepost.client.formatting import plural
 from fencepost.client.records import printed_name
-from fencepost.client.review import STILL_WANTED
+from fencepost.client.review import STILL_WANTED, TRUNCATED, has_truncated_error
 from fencepost.console.causes import run_time
 from fencepost.console.context import MissingParameter, Params
 from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
@@ -71,10 +71,11 @@ class Renderer:
         )
         self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
         self._templates.globals.update(run_button=run_button, dialog_fields=dialog_fields, skip_reason=describe_skip)
-        self._templates.globals.update(still_wanted=STILL_WANTED)
+        self._templates.globals.update(still_wanted=STILL_WANTED, truncated=TRUNCATED)
         self._templates.filters["printed_name"] = printed_name
         self._templates.filters["work_name"] = work_name
         self._templates.filters["plain"] = plain
+        self._templates.tests["with_truncated_error"] = has_truncated_error
         self._templates.tests["job"] = is_job
 
     def render(self, template: str, data: Mapping[str, object]) -> str:

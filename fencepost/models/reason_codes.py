@@ -79,6 +79,10 @@ _HISTORY: Final = {
     ),
 }
 OWN_ATTEMPTS: Final = {
+    "partly_done": Code(
+        "A person answered that the run is partly done.",
+        "It was reported as partly done; a rerun would repeat that part.",
+    ),
     "maybe_delivered": Code(
         "A webhook got no response.",
         "It may have been delivered; a redelivery has the same idempotency key.",

@@ -229,7 +229,9 @@ class RunTopic:
         yield from quote(errors)
         # Two groups can have the same message, raised at different lines or with different causes.
         if any("\n" in each.tail for each in runs[0].attempts):
-            yield Detail([f"In full, for {first}:", *describe_errors(runs[0])])
+            yield Detail([f"As stored, for {first}:", *describe_errors(runs[0])])
+        if review.has_truncated_error(runs[0]):
+            yield review.TRUNCATED
 
     def describe_partly(self, item: Item[ShowForm]) -> str:
         return (

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Event, Run, Schedule
-from fencepost.runner.checkpoint.tables.change_events import CHANGES
+from fencepost.runner.checkpoint.tables.change_events import CHANGES, PARTLY_DONE_NOTES
 from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
 from fencepost.runner.checkpoint.tables.schema import EXPIRING, FACT_NAME
 
@@ -140,6 +140,16 @@ def has_event(db: sqlite3.Connection, event: Event) -> bool:
     at_cursor = f"SELECT * FROM {ALL_EVENTS if is_split else 'events'} WHERE revision = ? AND ordinal = ?"
     stored = replace(event, fact=None) if event.op in {"claim", "admit"} else event  # their facts are derived
     return [Event(*row) for row in db.execute(at_cursor, (event.revision, event.ordinal))] == [stored]
+
+
+def is_partly_done(db: sqlite3.Connection, run: Run) -> bool:
+    """Return whether a person has reported that some of a run's work was done."""
+    if run.resolved_revision is None:  # the report sets it, so lists need no query for most runs
+        return False
+    query = (
+        f"SELECT 1 FROM events INDEXED BY events_of_run WHERE run_id = ? AND run_id IS NOT NULL AND {PARTLY_DONE_NOTES}"
+    )
+    return db.execute(query, (run.run_id,)).fetchone() is not None
 
 
 def requested_ms(db: sqlite3.Connection, run: Run) -> int:

@@ -4,6 +4,7 @@ A caution is the default. It is omitted only if all of these hold:
 
 1. Nothing else can have done the work. That includes idempotent work, because another run has another key.
 2. The work is idempotent, or none of its own attempts can have had an effect. Failed does not show that.
+   Nobody has reported it as partly done.
 3. It runs no occurrence under a definition whose work has been edited since.
 4. The same holds for each dependant that its success would start.
 5. It does not follow an upstream that was resolved as done before its manual run had succeeded.
@@ -72,6 +73,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
         max_runs: the schedule's limit. It does not count skips, backfills or reruns, so a later run replaces them.
         is_pruned: retention may have deleted a manual run since the work was due.
         is_forced: it was backfilled although it may have run.
+        is_partly_done: a person has reported that some of its work was done.
         effects: its own attempts that may have had an effect, oldest first.
         may_be_delivered: it is a webhook that its receiver may have accepted.
         dependants: by name, the evidence of each schedule that the work's success would start.
@@ -90,6 +92,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     max_runs: int | None = None
     is_pruned: bool = False
     is_forced: bool = False
+    is_partly_done: bool = False
     effects: Sequence[Attempt] = ()
     is_idempotent: bool = False
     may_be_delivered: bool = False
@@ -234,6 +237,8 @@ def _dependants(evidence: Evidence) -> Iterator[ReasonForm]:
 
 
 def _own_attempts(evidence: Evidence) -> Iterator[ReasonForm]:
+    if evidence.is_partly_done:
+        yield ReasonForm("partly_done")
     if evidence.may_be_delivered:
         yield ReasonForm("maybe_delivered")
     effects = evidence.effects

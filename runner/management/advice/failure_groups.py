@@ -10,13 +10,15 @@ import msgspec
 from fencepost.error_digest import Identifiers, digest_stored_error, find_identifiers
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import events, queries
 from fencepost.runner.ids import is_job, job_id
 from fencepost.worker.protocol import RemoteTarget, TaskTarget, WebhookTarget
 
 
 def failure_group(db: sqlite3.Connection, run: Run, attempts: Sequence[Attempt]) -> str:
-    """Return `group_key` with the identifiers in the run's stored target."""
+    """Return `group_key` with the identifiers in the run's stored target. A run that is partly done stands alone."""
+    if events.is_partly_done(db, run):
+        return sha256(run.run_id.encode()).hexdigest()[:16]
     has_errors = any(each.tail for each in attempts)
     return group_key(run, attempts, _read_identifiers(db, run) if has_errors else Identifiers())
 

@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
 from fencepost.runner.checkpoint.states.resolution import is_done, resolution_of
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries, surplus, time_jumps
+from fencepost.runner.checkpoint.tables import coverage, events, nearby_runs, queries, surplus, time_jumps
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -136,6 +136,7 @@ def _evidence_of_rows(
     return replace(
         _under_once(db, schedule, evidence, run),
         is_forced=run.backlog == "forced",
+        is_partly_done=events.is_partly_done(db, run),
         effects=() if run.is_delivery else _effects(head, schedule, run, attempts),
         is_idempotent=_is_idempotent(run, schedule),
         may_be_delivered=may_have_been_delivered(db, run),
@@ -226,7 +227,7 @@ def needs_single_rerun(commit: Commit, run: Run) -> bool:
         return False
     if _cached_effects(commit, run, commit.cache.attempts(run.run_id)):
         return True
-    return find_making_up_run(commit, run) is not None
+    return events.is_partly_done(commit.cache.db, run) or find_making_up_run(commit, run) is not None
 
 
 def find_making_up_run(commit: Commit, run: Run) -> Run | None:

@@ -13,7 +13,6 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.decisions import Cause, DecisionForm
 from fencepost.models.queries import MAX_ROWS
 from fencepost.models.reasons import ReasonForm
-from fencepost.models.resolutions import PARTLY_DONE
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
@@ -116,7 +115,6 @@ def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
         "is_permanent": is_declared_permanent(run, commit.cache.attempts(run.run_id)),
         "is_cancelled": bool(run.cancelled),
         "may_be_complete": bool(details.may_be_complete),
-        "partly_done": run.run_id if any(each.op == PARTLY_DONE for each in details.events) else None,
         "is_restored": bool(details.restored),
         "resolution": (resolution.outcome, resolution.contradiction) if resolution else None,
     }

@@ -64,6 +64,72 @@ async def test_both_dialogs_keep_unsent_mails_apart_from_sent_ones(errors, unsen
     assert mail.deliver() == dict.fromkeys(mail.runs, 1)
 
 
+async def half_sent_among(count):
+    """Return mails with one error, and the run of the first, which a person has reported as partly done."""
+    mail = Mail(await site_with())
+    for n in range(count):
+        await mail.add_failure(f"mail-{n}", REFUSED)
+    run_id = mail.runs["mail-0"]
+    await mail.work.post("/v1/resolve", {"run_id": run_id, "outcome": "partly"})
+    return mail, run_id
+
+
+async def test_a_run_that_is_partly_done_needs_its_own_tick():
+    mail, _ = await half_sent_among(5)
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        rerun, resolve = await site.get(DIALOG), await site.get(DIALOG.replace("rerun", "resolve"))
+        assert [words(each).split()[0] for each in rows(resolve)] == ["4", "1"]
+        assert ["partly done" in each for each in rows(rerun)] == [False, True]
+        await confirm(site, await toggle(site, rerun, "4 left out"), typed_count="4")
+    assert +mail.deliver() == {f"mail-{n}": 1 for n in range(1, 5)}
+
+
+async def test_no_rerun_is_offered_without_the_report_that_the_run_is_partly_done():
+    mail, run_id = await half_sent_among(1)
+    for command in ("decisions", "runs --outstanding", f"show {run_id}", "rerun --namespace demo --dry-run"):
+        printed = await mail.work.cli(command)
+        assert "reported as partly done" in printed.out + printed.err, command
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        for path in ("decisions", f"act/rerun?run_id={run_id}"):
+            assert "reported as partly done" in words(await site.get(path)), path
+
+
+async def test_a_bulk_rerun_passes_over_a_job_that_never_launched_and_was_partly_done_by_hand():
+    work = await site_with()
+    job = {"namespace": "demo", "id": "mail", "call": {"task": "mail"}, "idempotent": False}
+    run_id = (await work.post("/v1/jobs", job))["run_id"]
+    await work.cli(f"cancel {run_id}")
+    preview = "rerun --namespace demo --state Cancelled --dry-run"
+    assert "would rerun 1 run" in (await work.cli(preview)).out
+    await work.post("/v1/resolve", {"run_id": run_id, "outcome": "partly"})
+    assert "would rerun 0 runs" in (await work.cli(preview)).out
+
+
+@pytest.mark.parametrize("outcome", ["partly", "done"])
+async def test_an_answer_is_not_shown_as_the_cause_of_the_failure(outcome):
+    mail = Mail(await site_with())
+    await mail.add_failure("mail-0", REFUSED)
+    run_id = mail.runs["mail-0"]
+    await mail.work.post("/v1/resolve", {"run_id": run_id, "outcome": outcome})
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        lead = words((await site.get(f"runs/{run_id}")).partition('class="lead"')[2].partition("</p>")[0])
+    assert (REFUSED in lead, "by operator" in lead) == (True, False)
+
+
+@pytest.mark.parametrize("note", ["", "[truncated; digest 0123456789abcdef]\n"])
+async def test_a_truncated_error_is_not_called_whole(note):
+    mail = Mail(await site_with())
+    await mail.add_failure("mail-0", note + REFUSED)
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        for path in ("decisions", DIALOG):
+            text = await site.get(path)
+            assert ("Whole error" in text, "part that was cut" in text) == (not note, bool(note))
+
+
 @pytest.mark.parametrize("is_ticked", [False, True])
 async def test_the_runs_of_an_opened_group_are_chosen_one_by_one_across_pages(is_ticked, monkeypatch):
     monkeypatch.setattr(bulk_choices, "GROUPS_PER_PAGE", 2)

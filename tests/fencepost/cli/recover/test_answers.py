@@ -260,12 +260,19 @@ def test_the_next_call_keeps_a_run_that_is_partly_done_out_of_its_group():
     second = Person(site.voter, *RUN, "4", "")
     assert mails(site) == [0, 1, 3, 4]
     assert [each.run_id for each in second.prompts[-1].subjects] == [partly.run_id]
-    assert '"sent to the first recipient". A rerun would repeat that part.' in second.screen
+    assert '"sent to the first recipient".' in second.screen
+    assert "a rerun would repeat that part." in second.screen
     (mark,) = (each["run"]["mark"] for each in earlier if each["run_id"] == partly.run_id)
     assert asyncio.run(site.cli(f"fencepost rerun {partly.run_id} --as-of {mark}")).code == 1
     assert mails(site) == []
     changes = asyncio.run(site.get("/v1/events", changes="true"))
     assert [each["run_id"] for each in changes if each["op"] == "partly_done"] == [partly.run_id]
+
+
+@pytest.mark.parametrize("note", ["", "[truncated; digest 0123456789abcdef]\n"])
+def test_a_group_whose_error_is_truncated_says_where_the_rest_is(note):
+    person = Person(failed_mails([f"{note}down"] * 5).voter, "")
+    assert ("too long to store whole" in person.screen) == bool(note)
 
 
 def test_a_group_is_not_rerun_without_its_count():
