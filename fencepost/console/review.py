@@ -27,7 +27,7 @@ from fencepost.console.sign_in import UNRECOGNIZED
 from fencepost.errors import Unauthenticated
 from fencepost.models.bulk import RERUN_BATCH, RESOLVE_BATCH, BatchResult, RerunBatchBody, ResolveBatchBody
 from fencepost.models.jobs import JobForm
-from fencepost.models.resolutions import DONE, NOT_NEEDED, PARTLY
+from fencepost.models.resolutions import DONE, NOT_NEEDED, PARTLY, RESOLVE, ResolveBody
 from fencepost.models.runs import ShowForm
 from fencepost.models.uuid7 import derive_key
 
@@ -49,7 +49,14 @@ NEEDS_DEPENDANT: Final = (
     " done, and submit again."
 )
 NEEDS_OPERATOR: Final = "A rerun needs an operator credential. Enter one below, and submit again."
-_DONE_TITLES: Final = {DONE: "Resolved as done.", NOT_DONE: "Queued for rerun.", NOT_NEEDED: "Resolved as not needed."}
+_DONE_TITLES: Final = {
+    DONE: "Resolved as done.",
+    PARTLY: "Recorded as partly done.",
+    NOT_DONE: "Queued for rerun.",
+    NOT_NEEDED: "Resolved as not needed.",
+}
+_REFUSED_TITLES: Final = {PARTLY: "Not recorded.", NOT_DONE: "Not rerun."}
+_FINISH_BY_HAND: Final = "Do the rest by hand, and then answer “Done” here."
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,6 +196,10 @@ _FIRST_RESOLUTION: Final = Action(
     "resolve", RESOLVE_BATCH, _resolution_of_one, describe=_describe_dependants, not_run=_describe_refusal
 )
 """Unlike a single resolution, a batch keeps one that a colleague made after the run was read."""
+_REPORT_PARTLY: Final = Action(
+    "resolve", RESOLVE, lambda form: ResolveBody(form["run_id"], PARTLY), describe=lambda _: _FINISH_BY_HAND
+)
+_ACTIONS: Final[Mapping[str, Action[Any, Any]]] = {PARTLY: _REPORT_PARTLY, NOT_DONE: RERUN_RUN}
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,9 +260,11 @@ class Submission:
         else:
             outcome = await self._act(run_id, answer, key)
         if outcome.kind == "not_done":  # "Not done." would read as the answer of that name
-            outcome = replace(outcome, title="Not rerun." if answer == NOT_DONE else "Not resolved.")
+            outcome = replace(outcome, title=_REFUSED_TITLES.get(answer, "Not resolved."))
         if outcome.kind == "done":
             outcome = replace(outcome, title=_DONE_TITLES[answer])
+        if outcome.kind == "done" and answer == PARTLY:  # it stays open, with a new caution and mark
+            return Question(run_id, seen, (await self.account.fetch(api.run(run_id))).value, "", outcome)
         return Question(run_id, seen, run, answer, outcome, is_settled=outcome.kind == "done")
 
     async def _object_to_rerun(self, run: ShowForm) -> str | None:
@@ -266,8 +279,8 @@ class Submission:
         return None
 
     async def _act(self, run_id: str, answer: str, key: FormKey) -> Outcome:
-        """Resolve or rerun one run, without any override."""
-        action: Action[Any, Any] = RERUN_RUN if answer == NOT_DONE else _FIRST_RESOLUTION
+        """Send the answer for one run, without any override."""
+        action = _ACTIONS.get(answer, _FIRST_RESOLUTION)
         account = self.operator if answer == NOT_DONE else self.account
         if account is None:
             return not_sent(key, NEEDS_OPERATOR)

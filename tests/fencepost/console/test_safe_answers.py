@@ -195,6 +195,8 @@ async def test_partly_done_work_is_not_run_and_stays_listed_and_done_can_be_undo
         await site.sign_in()
         text = await answer(site, batch, "partly")
         assert ("0 of 1 run settled" in text, "Do the rest by hand" in text) == (True, True)
+        assert ("Recorded as partly done." in text, "your attention" in text) == (True, False)
+        assert "reported as partly done" in (await work.cli("decisions")).out
         undo = await press(site, await answer(site, batch, "done"), "Undo")
         await confirm(site, undo, outcome="undo", because="a slip")
         assert f"seen.{batch}" in await site.get("review")
