@@ -6,7 +6,7 @@ after that, so the configuration loader rejects one. The other values can delay 
 unknown, but cannot launch an attempt twice.
 
 The worker times a permit on its monotonic clock, and voters in cluster time, so the two need not agree. But a forward
-step of cluster time shortens the voters' wait (docs/internals/safety.md).
+step of cluster time shortens the voters' wait (runner/SAFETY.md).
 """
 
 from dataclasses import dataclass

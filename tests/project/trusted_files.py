@@ -6,7 +6,7 @@ from itertools import groupby
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-SAFETY_PAGE = ROOT / "docs/internals/safety.md"
+SAFETY_PAGE = ROOT / "runner/SAFETY.md"
 TIERS = ("The core", "Other files that the steps name", "Their dependencies")
 """Each has a row in the table of sizes, and a section."""
 ROUNDING = 500

@@ -4,5 +4,5 @@ Every voter applies these rules to the same commands and must store the same row
 the `apply` package loads their input, passes in the time and stores their result.
 
 Start with `attempt`, which allows one permit per attempt. `run` decides whether another attempt follows, and
-`occurrence` whether a past scheduled time may get a run. docs/internals/safety.md has the whole argument.
+`occurrence` whether a past scheduled time may get a run. runner/SAFETY.md has the whole argument.
 """
