@@ -65,4 +65,4 @@ def test_the_client_imports_no_server_code():
         for name in ("client", "failover", "models", "errors", "public", "worker.protocol", "worker.task")
     )
     others = {name for name in loaded if name.startswith("fencepost.") and not name.startswith(allowed)}
-    assert others == {"fencepost.manual", "fencepost.worker"}
+    assert others == {"fencepost.error_digest", "fencepost.manual", "fencepost.worker"}
