@@ -133,8 +133,9 @@ def test_show_puts_unknown_state_first_and_ends_with_the_next_command() -> None:
     text = shown(state="Cancelling", attempts=[FULL | {"state": "Cancelling", "unresolved": True}], unknown_because="x")
     assert "\n\nUnconfirmed: x\n" in text
     assert "\n1  Cancelling, unresolved  worker1" in text
-    ended = shown(state="Quiesced", attempts=[FULL | {"state": "Quiesced"}])
-    assert "Evidence for attempt 1:\n  boot id changed\n  ticket 7\ufffd[2J" in ended
+    report = {"at": "2026-03-29T01:00:05Z", "code": "quiet", "text": "stopped", "message": FULL["evidence"]}
+    ended = shown(state="Quiesced", attempts=[FULL | {"state": "Quiesced", "reports": [report]}])
+    assert "Evidence for attempt 1:\n  2026-03-29T01:00:05Z stopped: boot id changed ticket 7\ufffd[2J" in ended
 
 
 def test_show_reports_what_a_pending_run_waits_for() -> None:

@@ -5,6 +5,7 @@ import errno
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given, settings
@@ -14,6 +15,7 @@ from structlog.testing import capture_logs
 from fencepost.cluster.errors import FailStop
 from fencepost.commands import parser
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin import standard_input
 from fencepost.stdin.line_splitter import MAX_LINE_BYTES
@@ -235,15 +237,11 @@ async def test_a_fail_stop_propagates_without_a_response() -> None:
     assert ends.written == []
 
 
-async def test_a_response_in_an_unknown_format_is_passed_through() -> None:
+async def test_a_response_in_an_unknown_format_is_passed_through(monkeypatch) -> None:
     voter, _ = cluster()
-    voter.node.read = _other_form
+    monkeypatch.setattr(Reader, "evaluate", AsyncMock(return_value=[{"other": "form"}]))
     ends = FakeEnds(b'runs\nruns --json\n{"command": "runs"}\n', is_terminal=True)
     await shell(ends, voter).run()
     plain, shown, as_json = ends.written
     assert b"unexpected response format" in plain
     assert json.loads(shown) == json.loads(as_json)["answer"] == [{"other": "form"}]
-
-
-async def _other_form(_: object) -> object:
-    return ([{"other": "form"}],)  # what a query comes to travels in a tuple, so that None can say "not yet"

@@ -37,7 +37,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     SetDrained,
     SetFrozen,
 )
-from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolvePeriod, ResolveRange
+from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, Resolve, ResolvePeriod, ResolveRange
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -137,6 +137,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: AttestOp(by, one, 1, *words, driver.attempt(one).revision),
         lambda by: AttestIncarnationOp(by, "w2", "b", *words, (AttestedRow(row.run_id, 1, row.revision),)),
         lambda by: AttestHostOp(by, "web-1", *words, (AttestedRow(on_host.run_id, 1, on_host.revision),)),
+        lambda by: NotePartlyDone(by, one),
         lambda by: Resolve(by, one, "not_needed"),
         lambda by: ResolveRange(by, *other, "done", 700, 700, schedule.definition_revision, (700,)),
         lambda by: ResolvePeriod(by, "demo", "rent", "done", 0, 0, rent.definition_revision, day=date(1970, 1, 1)),

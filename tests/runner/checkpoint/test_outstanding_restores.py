@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.tables import attestable
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.management.api.resources.recovery import list_attestable
 from fencepost.runner.management.api.unresolved import UnresolvedSearch
 from tests.support.item_commands import command_of
@@ -80,7 +81,7 @@ async def test_a_restricted_credential_sees_its_runs_that_a_restore_found_waitin
     site.live.machine.clear_caches()
     for namespace, listed, reported in (("demo", {held, released}, [held]), ("other", set(), [])):
         on_call = Principal("on-call", "recovery", frozenset({namespace}))
-        page = list_attestable(site.db, on_call, None, None, attestable.FIRST_CURSOR, 10)
+        page = complete(site.db, list_attestable(site.db, on_call, None, None, attestable.FIRST_CURSOR, 10))
         assert {each.run_id for each in page.rows} == listed
         search = UnresolvedSearch(on_call)
         assert search.advance(site.db)

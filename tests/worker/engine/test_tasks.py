@@ -72,7 +72,9 @@ async def test_an_exception_is_recorded_as_a_summary_and_traceback_tail(
 
     outcome = await called(tmp_path, awaited if is_async else blocking)
     assert (outcome.succeeded, outcome.reason, outcome.exit_code) == (False, "raised", None)
-    assert outcome.tail.endswith("the ledger is open")
+    *_, message, note = outcome.tail.splitlines()
+    assert message == "the ledger is open"
+    assert note.startswith("[truncated; digest ")
     assert len(outcome.tail) <= MAX_TAIL_BYTES
     assert outcome.evidence.startswith("raised ValueError: xxx")
     assert "Traceback" in caplog.text, "the program's own log has all of it"
