@@ -52,7 +52,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "superseded": "replaced by a later run",
         "unresolved": "stop requested but not confirmed",
         "unrecorded": "no run was recorded",
-        "upstream_settled": "a manual run did its upstream's work",
+        "upstream_settled": "its upstream's work was done in another way",
         "withdrawn": "its rerun was withdrawn",
     }
 )

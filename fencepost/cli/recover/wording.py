@@ -30,7 +30,7 @@ _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "no_business_day": "there was no business day within 31 days",
     "partly_paused": "a pause covered only one of its scheduled and its shifted time",
     "shift_removed": "`shift` or the schedule was removed while it waited for a business day",
-    "upstream_settled": "a manual run did the work of the schedule before it",
+    "upstream_settled": "the work of the schedule before it was done in another way",
     "unrecorded": "the schedule before it did not start it",
     "unknown_times": "a wrong clock passed over that period",
 }

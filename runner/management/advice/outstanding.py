@@ -73,7 +73,7 @@ FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
 _OVERRIDES: Final = "If it was not done, `fencepost docs jobs/run-work-again#overrides` explains how to run it."
-_UPSTREAM_SETTLED: Final = "Another run did its upstream's work for this period, and did not start it."
+_UPSTREAM_SETTLED: Final = "Its upstream's work was done by another run or resolved as done, which did not start it."
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
 _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."

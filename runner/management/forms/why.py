@@ -50,7 +50,7 @@ _SKIPPED: Final = MappingProxyType(
         "dst_gap": "it fell into a daylight saving gap",
         "frozen": "the schedule was edited while the cluster was frozen",
         NOT_SUCCEEDED: "a schedule that it runs after skipped this time, or had no result yet",
-        "upstream_settled": "a manual run did the work of the schedule that it runs after, and does not start dependants",
+        "upstream_settled": "its upstream's work was done by another run or resolved as done, which did not start it",
         UNRECORDED: "it has no run on record",
         "shadow": "the schedule was in shadow mode",
     }

@@ -1,6 +1,7 @@
 """An edit that leaves a required period without a run makes it outstanding. 25 April 2027 is a Sunday."""
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -210,3 +211,32 @@ def test_rolling_that_back_withdraws_the_item(office, once):
     office.deploy(report, payroll(20, **once))
     office.live_until(4, 30)
     assert (office.done["pay"], office.outstanding()) == ([4], [])
+
+
+def test_the_dependant_of_a_month_that_was_paid_by_hand_does_not_claim_that_a_run_paid_it(office):
+    office.deploy(payroll(10, once={"id": "payroll", "per": "month"}), payslips("payroll"))
+    office.cli("resolve hr/payroll --period 2027-04 --done --because 'paid by bank transfer'")
+    office.live_until(4, 11)
+    assert (office.done["pay"], office.outstanding()) == ([], [("payslips", "upstream_settled")])
+    for command in ("runs --outstanding", "why hr/payslips"):
+        assert "done by another run or resolved as done" in office.cli(command)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("pause_s", [0, 60])
+def test_two_items_of_one_month_pay_it_once(office, order, pause_s):
+    once = {"id": "payroll", "per": "month"}
+    office.deploy(payroll(25, once=once), payslips("payroll"))
+    live_until_friday_noon(office)
+    for day in (25, 28, 24):
+        office.deploy(payroll(day, once=once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    office.live_until(4, 30)
+    first, second = re.findall(r"fencepost ((?:rerun|backfill) .* --as-of \w+)", office.cli("runs --outstanding"))[
+        ::order
+    ]
+    office.cli(first)
+    office.client.advance(pause_s)
+    with suppress(AssertionError):  # the command may be refused, or its run skipped
+        office.cli(second)
+    office.live_until(5, 2)
+    assert office.done == {"pay": [4], "report": [4]}
