@@ -78,8 +78,8 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
 def _cause_of(group: OutstandingGroupForm) -> str:
     if group.latest.reason == "earlier_definition":  # a surplus occurrence is outstanding even if it is not required
         return "Work is outstanding after an edit of its schedule: {}."
-    if group.latest.reason in {PERIOD_HELD, UPSTREAM_SETTLED}:  # and so are these
-        return "Work is outstanding because another run took its period: {}."
+    if group.latest.reason in {PERIOD_HELD, UPSTREAM_SETTLED}:  # and so are these, whose holder may be a resolution
+        return "Work is outstanding after a skip under `once`: {}."
     if group.stage == "upstream" and group.upstream is None:
         return _CAUSES["ended"]  # the upstream may have succeeded or been resolved since
     return _CAUSES.get(group.stage, _CAUSES["ended"])

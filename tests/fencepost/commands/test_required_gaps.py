@@ -220,6 +220,7 @@ def test_the_dependant_of_a_month_that_was_paid_by_hand_does_not_claim_that_a_ru
     assert (office.done["pay"], office.outstanding()) == ([], [("payslips", "upstream_settled")])
     for command in ("runs --outstanding", "why hr/payslips"):
         assert "done by another run or resolved as done" in office.cli(command)
+    assert "Work is outstanding after a skip under `once`: hr/payslips" in office.cli("status")
 
 
 @pytest.mark.parametrize("order", [1, -1])
