@@ -127,7 +127,7 @@ extended-newest: $(VENV)/host
 
 # The host tests outside the gate that run tasks under Django, Flask, anyio and other libraries.
 test-with-frameworks: $(VENV)/host
-	$(HOST_PYTEST) --tier host tests/worker/engine $(foreach name,django fastapi flask host_application lifespan,tests/processes/test_$(name)*.py)
+	$(HOST_PYTEST) --tier host tests/worker/engine tests/processes/frameworks
 
 # The gate without its host tests.
 test-python-only: $(READY)

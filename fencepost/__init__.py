@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from fencepost.client.application.schedule_options import ScheduleOptions
     from fencepost.client.application.submissions import NewJob
     from fencepost.client.application.task_call import TaskCall, call
-    from fencepost.process.serving import serving
+    from fencepost.process.worker.serving import serving
 
 __all__ = [
     "ApplyResult",
@@ -125,7 +125,7 @@ def _load(name: str) -> object:
         return import_module("fencepost.testing")
     if name == "serving":
         import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
-        from fencepost.process.serving import serving  # noqa: PLC0415 - a program that only names its tasks loads no worker
+        from fencepost.process.worker.serving import serving  # noqa: PLC0415 - a program that only names its tasks loads no worker
 
         return serving
     if name in __all__:

@@ -9,7 +9,8 @@ from typing import Final, NoReturn
 from fencepost.cluster.http.auth import INVITED, Authenticator, Principal
 from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.credential_record import Credential
-from fencepost.runner.checkpoint.tables import credentials, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import credentials
 from fencepost.runner.ports import CredentialHook, Node, wait_until_applied
 
 CATCH_UP_EVERY_S: Final = 0.02

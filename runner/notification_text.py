@@ -12,8 +12,8 @@ from fencepost.conditions.titles import title_of
 from fencepost.models.wording import ISOLATE, NOT_RETRIED
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
-from fencepost.runner.checkpoint.tables.event_queue import SUBJECT_TYPES, Entry, count_events
-from fencepost.runner.checkpoint.tables.notifications import Draft
+from fencepost.runner.checkpoint.tables.alerts.event_queue import SUBJECT_TYPES, Entry, count_events
+from fencepost.runner.checkpoint.tables.alerts.notifications import Draft
 from fencepost.runner.ids import format_timestamp, is_job
 from fencepost.runner.schedule_spec import CONDITION, STRANDED
 from fencepost.worker.protocol.worker_pod import WorkerPod

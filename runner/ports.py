@@ -9,8 +9,8 @@ from typing import Final, Protocol, TypeVar
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.ports import Leadership, LongWork, PeerClock, Status
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
-from fencepost.runner.checkpoint.tables.run_counts import RunCount
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.runs.run_counts import RunCount
 
 _APPLIED_POLL_S: Final = 0.01
 

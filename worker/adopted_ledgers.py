@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.errors import DataDirLocked, LedgerBroken, Unfit
 from fencepost.worker.ledger import copies, loans, recovery
 from fencepost.worker.ledger.inspection import UnusedLedger

@@ -42,7 +42,7 @@ from fencepost.worker.engine.base import (
     WorkRef,
 )
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
-from fencepost.worker.engine.task_attempt import declared_idempotent
+from fencepost.worker.engine.python_tasks.task_attempt import declared_idempotent
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, mark_of_permit

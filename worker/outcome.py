@@ -25,8 +25,8 @@ class Receipt(Struct, frozen=True, omit_defaults=True):
         execution_id: the engine's ID for the work, at most 256 characters. For a command it is the boot ID, PID and
             start time, by which a later incarnation identifies the process.
         started_ms: this host's wall clock just before submission.
-        process_lock: for an in-process task, the lock that its process holds until it exits (`engine.process_lock`).
-        pid_namespace: for a command or isolated task, where its PID is valid (`engine.host.pid_namespace`).
+        process_lock: for an in-process task, the lock that its process holds until it exits (`engine.linux.process_lock`).
+        pid_namespace: for a command or isolated task, where its PID is valid (`engine.linux.host.pid_namespace`).
     """
 
     execution_id: str

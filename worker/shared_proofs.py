@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.protocol.kinds import TARGET_KINDS

@@ -260,7 +260,7 @@ H = TypeVar("H", bound=Hook)
 S = TypeVar("S", bound=Callable[[], object])
 
 CURRENT_TRACKER: Final[ContextVar[Any]] = ContextVar("fencepost_tracker", default=None)
-"""The `engine.tracking.Tracker` of the in-process attempt that the running code belongs to, or None."""
+"""The `engine.tracked_work.tracking.Tracker` of the in-process attempt that the running code belongs to, or None."""
 
 CURRENT_RUN: Final[ContextVar[Run | None]] = ContextVar("fencepost_run", default=None)
 

@@ -28,8 +28,8 @@ from fencepost.worker.ledger.lineage import Host, Lineage
 from fencepost.worker.ledger.row import Denied, LedgerRow, RecordStop, RowState
 from fencepost.worker.lost_work import LostWorkMonitor, ProofSource
 from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
-from fencepost.worker.output_log import OutputLog
-from fencepost.worker.output_retention import OutputRetention
+from fencepost.worker.output.output_log import OutputLog
+from fencepost.worker.output.output_retention import OutputRetention
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Poll, Stop
 from fencepost.worker.protocol.declarations import Declarations

@@ -14,7 +14,7 @@ from bench.support.figures import quantile, ratio, spread
 from bench.support.table import print_line, table
 from fencepost.process.system import SystemClock
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.commands.command import CommandEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.protocol import Binding, Claim, CommandTarget
 

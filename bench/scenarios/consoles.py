@@ -21,7 +21,7 @@ from bench.support.member import leader_of
 from bench.support.processes import Failed
 from bench.support.rounds import Figures, alternate
 from bench.support.table import print_line, table
-from fencepost.console.run_chart import RANGES
+from fencepost.console.panels.run_chart import RANGES
 
 VIEWERS: Final = 10
 TARGET: Final = "at least 0.95 x"

@@ -17,8 +17,8 @@ from bench.support.rounds import Comparison, alternate, at_most, print_compariso
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.tables.run_lists import page_of_history
-from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_newest_jobs
+from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_history
+from fencepost.runner.checkpoint.tables.runs.selection import Selection, page_of_jobs, page_of_newest_jobs
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.worker.protocol import TaskTarget
 

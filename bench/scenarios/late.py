@@ -19,9 +19,9 @@ from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import queries, slices
-from fencepost.runner.checkpoint.tables.job_deadlines import MAX_COUNTED
-from fencepost.runner.management.api import late_search
-from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
+from fencepost.runner.checkpoint.tables.jobs.job_deadlines import MAX_COUNTED
+from fencepost.runner.management.api.outstanding import late_search
+from fencepost.runner.management.api.outstanding.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars

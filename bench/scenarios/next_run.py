@@ -8,10 +8,10 @@ from typing import Final
 from bench.support.figures import MS
 from bench.support.table import table
 from fencepost.runner.calendar import Timing, next_run
-from fencepost.runner.calendar.dates import matching_days
+from fencepost.runner.calendar.cron.dates import matching_days
+from fencepost.runner.calendar.cron.expression import parse
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.exclusions import parse_exclusions
-from fencepost.runner.calendar.expression import parse
 from fencepost.runner.schedule_spec import AnyOf, Cron, Every
 
 START_MS: Final = 1_767_225_600_000

@@ -17,15 +17,22 @@ from bench.support.rounds import Comparison, alternate, at_most, print_compariso
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.jobs import JobBody
-from fencepost.runner.checkpoint.apply.expired import MAX_PASSED_OVER, expired_history
+from fencepost.runner.checkpoint.apply.runs.expired import MAX_PASSED_OVER, expired_history
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
-from fencepost.runner.checkpoint.tables import jobs, outstanding, queries
-from fencepost.runner.checkpoint.tables.run_lists import page_of_outstanding
-from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.advice.outstanding import MAX_ITEMS, describe, group_forms, without_polls
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.jobs import job_rows
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
+from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_outstanding
+from fencepost.runner.checkpoint.tables.runs.selection import Selection
+from fencepost.runner.management.advice.outstanding.outstanding_items import (
+    MAX_ITEMS,
+    describe,
+    group_forms,
+    without_polls,
+)
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -77,7 +84,7 @@ def fill(db: sqlite3.Connection, runs: int) -> tuple[int, int]:
         _finish(driver, run_id, succeeded=False)
     sizes = (scheduled_bytes - empty_bytes) // half, (_used_bytes(db) - scheduled_bytes) // half
     _finish(driver, _plan_next(driver), succeeded=True)
-    if (counts := outstanding.count_by_namespace(db, None)) != {"bench": 2 * half}:
+    if (counts := outstanding_rows.count_by_namespace(db, None)) != {"bench": 2 * half}:
         raise Failed(f"{counts} are outstanding instead of {2 * half}")
     return sizes
 
@@ -114,13 +121,13 @@ def _used_bytes(db: sqlite3.Connection) -> int:
 
 def _status_items(db: sqlite3.Connection) -> object:
     return [
-        describe(db, outstanding.record_at(db, key), without_polls, VERSION)
-        for key in outstanding.oldest(db, None, MAX_ITEMS)
+        describe(db, outstanding_rows.record_at(db, key), without_polls, VERSION)
+        for key in outstanding_rows.oldest(db, None, MAX_ITEMS)
     ]
 
 
 def _groups(db: sqlite3.Connection) -> object:
-    return list(group_forms(db, outstanding.groups(db, None), START_MS, without_polls, VERSION, {}))
+    return list(group_forms(db, outstanding_rows.groups(db, None), START_MS, without_polls, VERSION, {}))
 
 
 def _first_page(db: sqlite3.Connection) -> object:
@@ -137,13 +144,13 @@ def _retention_scan(db: sqlite3.Connection) -> object:
     states = [each.state for each in expired_history(db, schedule, later_ms, later_ms, 100).planned]
     if states != ["Succeeded"]:
         raise Failed(f"retention would prune {states}")
-    return jobs.maybe_expired(db, later_ms, 100)
+    return job_rows.maybe_expired(db, later_ms, 100)
 
 
 READS: Final[Mapping[str, Callable[[sqlite3.Connection], object]]] = {
     "The oldest items in `status`": _status_items,
     "The groups of `status` and the condition monitor": _groups,
-    "The metric": lambda db: outstanding.count_by_namespace(db, None),
+    "The metric": lambda db: outstanding_rows.count_by_namespace(db, None),
     "The first page of `runs --outstanding`": _first_page,
     "A retention scan": _retention_scan,
 }

@@ -18,14 +18,14 @@ from bench.support.table import print_line, table
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.routine_events import run_key
+from fencepost.runner.checkpoint.tables.access.routine_events import run_key
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish

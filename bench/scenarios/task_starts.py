@@ -10,13 +10,13 @@ from bench.support.table import table
 from fencepost.process.system import SystemClock
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import Engine
-from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.commands.command import CommandEngine
+from fencepost.worker.engine.commands.keeper_pool import read_record
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
-from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine
-from fencepost.worker.engine.keeper_pool import read_record
+from fencepost.worker.engine.isolation.isolated_tasks import IsolatedTaskEngine
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.file import LOCK
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import Binding, Claim, TaskTarget

@@ -21,8 +21,8 @@ from bench.support.processes import Processes, free_ports
 from bench.support.table import print_line, table
 from fencepost.process.system import SystemClock
 from fencepost.worker.capability import MINT, LaunchCapability
+from fencepost.worker.engine.http.webhook import WebhookEngine
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.protocol import Binding, Claim, Endpoint, WebhookTarget
 
 CONCURRENCY: Final = 20

@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 from bench.support.processes import ENVIRON, ROOT, Failed
 
 PACKAGES: Final = ("fencepost", "cluster", "runner", "worker")
+STUB_WORKER: Final = "bench/support/noop_worker.py"
+"""It replaces a part of the worker, so each build runs its own."""
 
 
 class Build(NamedTuple):
@@ -57,7 +59,7 @@ def export(revision: str) -> Build:
         with tempfile.TemporaryDirectory(dir=source.parent) as work:
             tree = Path(work, "tree")
             tree.mkdir()
-            subprocess.run(["tar", "-x", "-C", tree], input=_git("archive", commit, *PACKAGES), check=True)
+            subprocess.run(["tar", "-x", "-C", tree], input=_git("archive", commit, *PACKAGES, STUB_WORKER), check=True)
             compileall.compile_dir(tree, quiet=1)
             tree.rename(source)
     return Build(commit[:8], source)

@@ -9,7 +9,7 @@ from typing import Self
 from unittest.mock import patch
 
 from fencepost.config import files
-from fencepost.process import worker_process, worker_startup
+from fencepost.process.worker import worker_process, worker_startup
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import HostEngine, Liveness, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt

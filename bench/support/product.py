@@ -15,7 +15,7 @@ from typing import Any, Final
 from msgspec import convert
 from msgspec.structs import replace
 
-from bench.support import runners
+from bench.support import builds, runners
 from bench.support.delays import NO_DELAY, Condition
 from bench.support.figures import MS
 from bench.support.jobs import Reading, Steady
@@ -34,7 +34,7 @@ STARTUP_S: Final = 5.0  # enough for startup and the first scan of all schedules
 HALF_AN_HOUR_S: Final = 1_800
 TIMEOUT_S: Final = 1_800.0
 CLI_TRIES: Final = 20
-STUB_WORKER: Final = ("-m", "bench.support.noop_worker")
+STUB_WORKER: Final = (builds.STUB_WORKER,)
 COMMAND: Final = 'command = { argv = ["true"] }'
 
 
@@ -67,6 +67,8 @@ class Product:
         self._offered = 0
         self._stored_before_steady: tuple[int, int] | None = None
         config = set_worker_slots(voters, slots, settings)
+        if worker == STUB_WORKER:
+            worker = (str(voters.build.source / builds.STUB_WORKER),)
         voters.processes.start("worker", [sys.executable, *worker, str(config)])
         if limit_pool:
             voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})

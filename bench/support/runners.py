@@ -86,6 +86,10 @@ class Runners:
         if self.delays:
             self.processes.start("proxy", self.delays.proxy_argv(base + each for each in OFFSETS))
 
+    @property
+    def build(self) -> Build:
+        return self._setup.build
+
     def _environ_of(self, name: str) -> dict[str, str]:
         return self._setup.build.environ | (self.delays.environ_of(name) if self.delays else {})
 

@@ -28,8 +28,8 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Timing
 from fencepost.cluster.transport import websocket
 from fencepost.cluster.transport.websocket import PeerLinks
-from fencepost.process.runner_process import GIL_SWITCH_INTERVAL_S
 from fencepost.process.system import SystemClock, log_to_stderr
+from fencepost.process.voter.runner_process import GIL_SWITCH_INTERVAL_S
 
 MAX_BODY_BYTES = 1 << 20
 

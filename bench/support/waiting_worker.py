@@ -23,10 +23,10 @@ from aiohttp import web
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.system import SystemClock, raise_gc_threshold
 from fencepost.worker.engine.engines import Engines
-from fencepost.worker.engine.remote import RemoteEngine
+from fencepost.worker.engine.http.remote import RemoteEngine
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.protocol import (
     Accept,

@@ -5,8 +5,8 @@ from typing import Any, Final, get_args, get_type_hints
 
 from contracts.generator import scheduler as scheduler_document
 from contracts.generator.parts import yaml_text
-from fencepost.worker.engine.remote import FENCING_TOKEN, SUBMISSION_KEY
-from fencepost.worker.engine.remote_response import Job
+from fencepost.worker.engine.http.remote import FENCING_TOKEN, SUBMISSION_KEY
+from fencepost.worker.engine.http.remote_response import Job
 
 ABOUT: Final = (
     "The API that a service implements to run jobs for Fencepost: accept a job with 202, report its status, "

@@ -21,28 +21,13 @@ from contracts.generator.parts import (
 )
 from fencepost.cluster.http.access import NamespaceScope
 from fencepost.failover import probe
-from fencepost.models import (
-    bulk,
-    cluster,
-    common,
-    conditions,
-    consoles,
-    credentials,
-    decisions,
-    definitions,
-    deliveries,
-    facts,
-    jobs,
-    outstanding,
-    recovery,
-    resolutions,
-    restored,
-    runs,
-    schedules,
-    tasks,
-)
+from fencepost.models import bulk, common, definitions, deliveries, facts, jobs, runs, schedules, tasks
+from fencepost.models.access import credentials
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.min_version import MIN_VERSION_PARAMETER
+from fencepost.models.outstanding import decisions, outstanding_work, resolutions
+from fencepost.models.recovery import attestations, restored
+from fencepost.models.status import cluster, conditions, consoles
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.routes import ENDPOINTS
 from fencepost.worker.protocol import targets
@@ -173,9 +158,9 @@ _MODULES: Final = (
     deliveries,
     facts,
     jobs,
-    outstanding,
+    outstanding_work,
     probe,
-    recovery,
+    attestations,
     resolutions,
     restored,
     runs,

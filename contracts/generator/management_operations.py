@@ -4,11 +4,11 @@ from dataclasses import dataclass, replace
 from typing import Final, get_args, get_origin
 
 from fencepost.failover.probe import OwnerView
-from fencepost.models.cluster import Healthy, Ready, StatusForm
 from fencepost.models.queries import MetricsQuery, NoQuery
+from fencepost.models.status.cluster import Healthy, Ready, StatusForm
 from fencepost.runner.authorization import JOIN
-from fencepost.runner.management.api.backup import SQLITE
 from fencepost.runner.management.api.parameters import query_schema
+from fencepost.runner.management.api.recovery.backup import SQLITE
 from fencepost.runner.management.api.routes import ENDPOINTS
 
 _BATCH: Final = (

@@ -14,8 +14,13 @@ from contracts.generator.parts import (
     with_descriptions,
     yaml_text,
 )
-from fencepost.models import voter_invitations
-from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, INVITE_VOTER, JOIN_VOTER, LIST_VOTER_INVITATIONS
+from fencepost.models.access import voter_invitations
+from fencepost.models.access.voter_invitations import (
+    DOWNLOAD_DISK_FILE,
+    INVITE_VOTER,
+    JOIN_VOTER,
+    LIST_VOTER_INVITATIONS,
+)
 
 ABOUT: Final = (
     "How `fencepost voter invite` and `fencepost join` set up a voter's host. These requests need no quorum and are "

@@ -10,7 +10,7 @@ from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import InputError
 from fencepost.models.common import ScheduleName
 from fencepost.models.jobs import JobName
-from fencepost.models.marks import is_mark
+from fencepost.models.rerun.marks import is_mark
 from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
 from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
 

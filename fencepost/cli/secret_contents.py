@@ -9,7 +9,7 @@ from fencepost.config.invitation import MAX_CA_BYTES
 from fencepost.config.secret import MAX_BYTES, ClientSecret, only_certificates
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure, InputError
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 
 
 def require_room_for_ca(ca: str | None) -> None:

@@ -7,11 +7,12 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from fencepost.cli import output, rerun_preview_text, resolution_text, restored_text, run_text, whole_days
+from fencepost.cli import output, whole_days
 from fencepost.cli.arguments import MARK_HELP, query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.shell import PAGE, Shell, add_output_options
+from fencepost.cli.text import rerun_preview_text, resolution_text, restored_text, run_text
 from fencepost.client import api, bulk, rerun_dependants
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import plural
@@ -20,8 +21,8 @@ from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import cautioned_commands
-from fencepost.models.marks import is_mark
-from fencepost.models.resolutions import RESOLVABLE, UNDO, Decision, outcome_text
+from fencepost.models.outstanding.resolutions import RESOLVABLE, UNDO, Decision, outcome_text
+from fencepost.models.rerun.marks import is_mark
 from fencepost.models.runs import DEFINITION_CHANGED, RangeForm
 from fencepost.runner.ids import format_timestamp
 

@@ -11,8 +11,9 @@ from typing import Final, NoReturn, TypeAlias, TypeVar
 
 from msgspec import Struct, to_builtins
 
-from fencepost.cli import change_text, output
+from fencepost.cli import output
 from fencepost.cli.parser import Commands, Parser, add_command, between, text_argument
+from fencepost.cli.text import change_text
 from fencepost.client import api
 from fencepost.client.operator_calls import unsettled
 from fencepost.client.results import Result
@@ -20,7 +21,7 @@ from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, OutputError, StaleRead, Uncertain
 from fencepost.models.calls import Change, Read
-from fencepost.models.outstanding import UnfinishedForm
+from fencepost.models.outstanding.outstanding_work import UnfinishedForm
 from fencepost.runner.ids import uuid7, uuid7_ms
 
 T = TypeVar("T")

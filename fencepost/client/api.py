@@ -11,11 +11,10 @@ from msgspec.structs import replace
 
 from fencepost.models import queries
 from fencepost.models.calls import Call, Change, Read
-from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import APPLY, Applied, ApplyBody, PreviewForm
 from fencepost.models.deliveries import REDELIVER, RedeliverBody, RedeliveryForm
-from fencepost.models.outstanding import UnfinishedForm
-from fencepost.models.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
+from fencepost.models.outstanding.outstanding_work import UnfinishedForm
+from fencepost.models.outstanding.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     TRIGGER_SCHEDULE,
@@ -24,6 +23,7 @@ from fencepost.models.schedules import (
     ManualBody,
     TriggerPreview,
 )
+from fencepost.models.status.cluster import StatusForm
 
 workers: Final = queries.LIST_WORKERS.call
 credentials: Final = queries.LIST_CREDENTIALS.call

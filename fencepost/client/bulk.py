@@ -29,7 +29,7 @@ from fencepost.models.bulk import (
 )
 from fencepost.models.calls import Change, Read
 from fencepost.models.jobs import JobName
-from fencepost.models.resolutions import Decision
+from fencepost.models.outstanding.resolutions import Decision
 from fencepost.models.runs import DependantForm
 
 NO_SUCH_SCHEDULE: Final = "no_such_schedule"

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from fencepost.models.cluster import PlacesForm
+from fencepost.models.status.cluster import PlacesForm
 from fencepost.models.wording import format_duration, plural
 
 __all__ = ["cell", "format_duration", "format_slots", "format_worker_scope", "plural", "printable"]

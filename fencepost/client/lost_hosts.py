@@ -6,12 +6,12 @@ from typing import Final
 
 from fencepost.client.formatting import plural
 from fencepost.conditions import health
-from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED, BulkAction
-from fencepost.models.marks import Mark
-from fencepost.models.recovery import Attested, AttestedAttempt, AttestedBody, HostAttested
-from fencepost.models.recovery_advice import PodCheck, RecoveryAdvice, advice_for, cause_check
+from fencepost.models.recovery.attestations import Attested, AttestedAttempt, AttestedBody, HostAttested
+from fencepost.models.recovery.recovery_advice import PodCheck, RecoveryAdvice, advice_for, cause_check
+from fencepost.models.rerun.marks import Mark
 from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.models.wording import abbreviate
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.worker_pod import WorkerPod

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from fencepost.models.common import BulkAction
-from fencepost.models.marks import Mark
-from fencepost.models.outstanding import OutstandingForm
-from fencepost.models.reason_codes import OWN_ATTEMPTS
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.rerun.marks import Mark
+from fencepost.models.rerun.reason_codes import OWN_ATTEMPTS
 
 _CAUTION: Final = (
     "Rerunning one manual run of {name} outdates the commands of the others, because they may be the same work with a"

@@ -9,7 +9,7 @@ from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.facts import ValueChange
 from fencepost.models.params import param_assignments
 from fencepost.models.periods import RunPeriodForm
-from fencepost.models.restored import UndecidedRun
+from fencepost.models.recovery.restored import UndecidedRun
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm, UnknownForm
 from fencepost.models.wording import NOT_RETRIED
 

@@ -11,10 +11,10 @@ from fencepost.client.rerun_dependants import describe_starts, describe_warnings
 from fencepost.error_digest import may_be_truncated
 from fencepost.models.bulk import RerunBatchBody
 from fencepost.models.jobs import JobForm
-from fencepost.models.reason_codes import CODES
-from fencepost.models.reason_text import describe_reasons
-from fencepost.models.reasons import ReasonForm
-from fencepost.models.resolutions import PARTLY_DONE
+from fencepost.models.outstanding.resolutions import PARTLY_DONE
+from fencepost.models.rerun.reason_codes import CODES
+from fencepost.models.rerun.reason_text import describe_reasons
+from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import EventForm, ShowForm
 
 RUN_MEANS: Final = "none of it was done"

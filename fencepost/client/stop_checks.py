@@ -9,7 +9,7 @@ from fencepost.client.lost_hosts import pod_to_check
 from fencepost.client.records import printed_name
 from fencepost.models.calls import Read
 from fencepost.models.queries import MAX_ROWS, RunOrRange
-from fencepost.models.recovery_advice import COMMAND, IN_PROCESS
+from fencepost.models.recovery.recovery_advice import COMMAND, IN_PROCESS
 from fencepost.models.runs import UnknownForm
 from fencepost.models.wording import abbreviate
 

@@ -20,7 +20,7 @@ from fencepost.errors import Failure
 from fencepost.failover.selector import VoterSelector
 from fencepost.failover.threads import call_in_background
 from fencepost.models.calls import Change, Read
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 
 T = TypeVar("T")
 

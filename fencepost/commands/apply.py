@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli import change_text
 from fencepost.cli.arguments import name_argument
 from fencepost.cli.output import Bad, Good, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
+from fencepost.cli.text import change_text
 from fencepost.client import api
 from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.formatting import cell

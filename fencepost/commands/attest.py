@@ -21,7 +21,7 @@ from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Uncertain
 from fencepost.models.calls import Change
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided
-from fencepost.models.recovery import (
+from fencepost.models.recovery.attestations import (
     ATTEST,
     ATTEST_HOST,
     ATTEST_INCARNATION,

@@ -12,10 +12,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
-from fencepost.cli import restored_text
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.selection import PROGRESS_INTERVAL_MS, warn_of_refusals
 from fencepost.cli.shell import Shell
+from fencepost.cli.text import restored_text
 from fencepost.client import api
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import cell, plural
@@ -26,10 +26,10 @@ from fencepost.conditions import health
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import MAX_BATCH
-from fencepost.models.cluster import StatusForm
-from fencepost.models.marks import OUTDATED, Mark, is_mark
-from fencepost.models.restored import ATTEST_RESTORED, AttestRestoredBody, RestoredDetails
+from fencepost.models.recovery.restored import ATTEST_RESTORED, AttestRestoredBody, RestoredDetails
+from fencepost.models.rerun.marks import OUTDATED, Mark, is_mark
 from fencepost.models.runs import UnknownForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.models.wording import abbreviate
 
 T = TypeVar("T")

@@ -5,12 +5,13 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from fencepost.cli import change_text, whole_days
+from fencepost.cli import whole_days
 from fencepost.cli.arguments import MARK_HELP, add_time_range, mark_argument, schedule_name, time_argument
 from fencepost.cli.declared import add_subject
 from fencepost.cli.parser import Commands
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.shell import Shell, add_change, add_output_options
+from fencepost.cli.text import change_text
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject

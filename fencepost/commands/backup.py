@@ -35,7 +35,7 @@ from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.fsync import sync_folder
 from fencepost.models.calls import Read
-from fencepost.models.cluster import RECORD_BACKUP, BackupBody
+from fencepost.models.status.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import format_timestamp, is_job
 
 MAX_KEPT: Final = 10_000

@@ -7,7 +7,7 @@ from fencepost.cli.output import Good
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.shell import Shell, add_change
 from fencepost.errors import Exit, Failure
-from fencepost.models.cluster import ACCEPT_CLOCK, REWIND_CLOCK, EmptyBody
+from fencepost.models.status.cluster import ACCEPT_CLOCK, REWIND_CLOCK, EmptyBody
 
 
 def register(commands: Commands) -> None:

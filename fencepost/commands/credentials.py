@@ -32,8 +32,7 @@ from fencepost.config.invitation import MAX_CHARS, Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.secret import ClientSecret, Secret, only_certificates
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
-from fencepost.models.calls import Change
-from fencepost.models.credentials import (
+from fencepost.models.access.credentials import (
     ADD_CREDENTIAL,
     JOIN_CLUSTER,
     REVOKE_CREDENTIAL,
@@ -45,8 +44,9 @@ from fencepost.models.credentials import (
     RevokeCredentialBody,
     RotateCredentialBody,
 )
-from fencepost.models.scope import MAX_RATE_LIMIT, pattern_error
-from fencepost.models.voter_invitations import LIST_VOTER_INVITATIONS
+from fencepost.models.access.scope import MAX_RATE_LIMIT, pattern_error
+from fencepost.models.access.voter_invitations import LIST_VOTER_INVITATIONS
+from fencepost.models.calls import Change
 from fencepost.models.wording import abbreviate
 from fencepost.provisioning import join
 from fencepost.provisioning.atomic_files import require_unused_path

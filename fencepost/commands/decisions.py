@@ -4,15 +4,15 @@ from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from fencepost.cli import outstanding_text
 from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.output import Bad, Page, Part, Verbatim
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text import outstanding_text
 from fencepost.client import api
 from fencepost.client.formatting import printable
 from fencepost.errors import Exit
-from fencepost.models.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm
 
 _CAUSES: Final = {
     "contradicted": "A worker has contradicted its resolution.",

@@ -4,11 +4,12 @@ from argparse import Namespace
 from collections.abc import Iterator
 from functools import partial
 
-from fencepost.cli import change_text, schedule_text, whole_days
+from fencepost.cli import whole_days
 from fencepost.cli.arguments import MARK_HELP, full_name, mark_argument, time_argument
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import PAGE, Shell, add_change, add_output_options, add_paging_options, add_read
+from fencepost.cli.text import change_text, schedule_text
 from fencepost.cli.whole_days import Work
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError

@@ -35,7 +35,7 @@ def register(commands: Commands) -> None:
 def _serve(arguments: Namespace) -> int:
     if arguments.file is None and not arguments.tasks:
         raise InputError(f"a schedule file or --tasks MODULE is required (see `fencepost {arguments.command} --help`)")
-    from fencepost.process import log_relay, one_machine
+    from fencepost.process.dev import log_relay, one_machine
 
     if arguments.command == "dev":
         return one_machine.run(arguments.file, arguments.data, write_stdout, live=True, modules=arguments.tasks)

@@ -16,7 +16,7 @@ from fencepost.config.nearest import quoted
 from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Unauthenticated, Uncertain
 from fencepost.models.calls import Subject
-from fencepost.models.cluster import DRAIN, UNDRAIN, WorkerBody
+from fencepost.models.status.cluster import DRAIN, UNDRAIN, WorkerBody
 from fencepost.runner.ids import is_worker_listed
 
 POLL_S: Final = 1.0

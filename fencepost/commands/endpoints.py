@@ -2,10 +2,10 @@
 
 from argparse import Namespace
 
-from fencepost.cli import schedule_text
 from fencepost.cli.declared import add_mutation
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text import schedule_text
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT

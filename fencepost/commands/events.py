@@ -2,10 +2,10 @@
 
 from argparse import Namespace
 
-from fencepost.cli import run_text
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
 from fencepost.cli.shell import Shell, add_paging_options, add_read
+from fencepost.cli.text import run_text
 from fencepost.client import api
 from fencepost.errors import Exit
 

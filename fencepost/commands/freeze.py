@@ -2,7 +2,7 @@
 
 from fencepost.cli.declared import add_mutation
 from fencepost.cli.parser import Commands
-from fencepost.models.cluster import FREEZE, UNFREEZE
+from fencepost.models.status.cluster import FREEZE, UNFREEZE
 
 
 def register(commands: Commands) -> None:

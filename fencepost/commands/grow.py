@@ -25,7 +25,7 @@ def register(commands: Commands) -> None:
 
 
 def grow_cluster(arguments: Namespace) -> Exit:
-    from fencepost.process.one_machine import is_port_free
+    from fencepost.process.dev.one_machine import is_port_free
     from fencepost.provisioning import grow
 
     host = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_port_free)

@@ -17,7 +17,7 @@ from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK, MAX_WORKERS, VOTER
 from fencepost.config.packaged import service_of
 from fencepost.errors import Exit, InputError
 from fencepost.manual import cite
-from fencepost.process.host_setup import HostSetup
+from fencepost.process.voter.host_setup import HostSetup
 from fencepost.provisioning import init, remote_access
 from fencepost.provisioning.local_worker import worker_config
 from fencepost.provisioning.requirements import kernel_warning

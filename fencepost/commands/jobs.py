@@ -6,10 +6,10 @@ from typing import get_args
 
 from fencepost.cli import selection, whole_days
 from fencepost.cli.declared import Option, add_mutation, add_subject
-from fencepost.cli.job_text import job_fields, job_table
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.run_lookup import read_job_by_printed_name
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text.job_text import job_fields, job_table
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject

@@ -24,11 +24,17 @@ from fencepost.config.invitation import VOTER, Invitation
 from fencepost.config.packaged import start_command
 from fencepost.config.secret import ClientSecret, Secret, WorkerSecret, only_certificates
 from fencepost.errors import Exit, Failure, InputError, Unauthenticated, Uncertain
+from fencepost.models.access.credentials import JOIN_CLUSTER, JoinBody
+from fencepost.models.access.voter_invitations import (
+    DOWNLOAD_DISK_FILE,
+    JOIN_VOTER,
+    DiskFileBody,
+    JoinVoterBody,
+    VoterFiles,
+)
 from fencepost.models.calls import Change
-from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
-from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, JOIN_VOTER, DiskFileBody, JoinVoterBody, VoterFiles
-from fencepost.process.host_setup import HostSetup
 from fencepost.process.local_address import is_local
+from fencepost.process.voter.host_setup import HostSetup
 from fencepost.provisioning import join, remote_access
 from fencepost.provisioning.join_voter import VoterJoin
 from fencepost.provisioning.local_worker import worker_config

@@ -23,8 +23,8 @@ def register(commands: Commands) -> None:
 
 
 def migrate_cluster(arguments: Namespace) -> Exit:
-    from fencepost.process.one_machine import is_reachable
-    from fencepost.provisioning.migrate import migrate
+    from fencepost.process.dev.one_machine import is_reachable
+    from fencepost.provisioning.legacy.migrate import migrate
 
     report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     return report_done(report, f"migrated {arguments.folder}")

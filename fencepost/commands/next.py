@@ -8,10 +8,10 @@ from typing import Final, get_args
 
 from msgspec.structs import asdict
 
-from fencepost.cli import schedule_text
 from fencepost.cli.arguments import query_time, query_time_ms, schedule_name
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.shell import PAGE, Shell, add_read
+from fencepost.cli.text import schedule_text
 from fencepost.client import api
 from fencepost.config.nearest import quoted
 from fencepost.duration import BadDuration, parse_duration_ms

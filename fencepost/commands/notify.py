@@ -2,11 +2,11 @@
 
 from argparse import Namespace
 
-from fencepost.cli import schedule_text
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.run_lookup import NO_RUN
 from fencepost.cli.shell import Shell, add_change, add_read
+from fencepost.cli.text import schedule_text
 from fencepost.client import api
 from fencepost.commands.logs import sleep_for_wait, wait_for_first_attempt
 from fencepost.errors import Exit, Failure

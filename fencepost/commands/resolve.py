@@ -6,14 +6,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.cli import resolution_text, selection, whole_days
+from fencepost.cli import selection, whole_days
 from fencepost.cli.arguments import add_time_range, schedule_name, time_argument
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
+from fencepost.cli.text import resolution_text
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError
-from fencepost.models.resolutions import (
+from fencepost.models.outstanding.resolutions import (
     DONE,
     NOT_NEEDED,
     RESOLVE,

@@ -43,8 +43,8 @@ def register(commands: Commands) -> None:
 
 def restore_cluster(arguments: Namespace) -> Exit:
     """Rebuild every voter's data directory from a backup, move the old ones aside and print the next steps."""
-    from fencepost.process import systemd
-    from fencepost.process.one_machine import is_reachable
+    from fencepost.process.dev.one_machine import is_reachable
+    from fencepost.process.voter import systemd
     from fencepost.provisioning import remote_access, restore
 
     hosts = dict(arguments.host)
@@ -70,7 +70,7 @@ def restore_cluster(arguments: Namespace) -> Exit:
 def _startable_files(folder: Path, hosts: dict[str, str]) -> list[Path]:
     """Return the configurations of this host's voters; raise InputError if their services could not start."""
     from fencepost.doctor.host import port_state
-    from fencepost.process import systemd
+    from fencepost.process.voter import systemd
     from fencepost.provisioning.restore_placement import plan_placement
 
     placement = plan_placement(folder, hosts)

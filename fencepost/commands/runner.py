@@ -26,7 +26,7 @@ def _serve(arguments: Namespace) -> int:
     from fencepost.process.system import raise_gc_threshold
 
     raise_gc_threshold()  # before the imports, whose objects each collection would scan
-    from fencepost.process import runner_process
+    from fencepost.process.voter import runner_process
 
     def load_input() -> runner_process.OpenInput:
         from fencepost.stdin.standard_input import StandardInput

@@ -3,10 +3,11 @@
 from argparse import Namespace
 from functools import partial
 
-from fencepost.cli import outstanding_text, run_text, selection, whole_days
+from fencepost.cli import selection, whole_days
 from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_paging_options, add_read
+from fencepost.cli.text import outstanding_text, run_text
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.common import RUN_STATES

@@ -4,10 +4,10 @@ from argparse import Namespace
 from collections.abc import Iterator
 from contextlib import suppress
 
-from fencepost.cli import schedule_text
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text import schedule_text
 from fencepost.client import api
 from fencepost.client.unfinished_runs import describe_unfinished_runs
 from fencepost.errors import Exit, Failure

@@ -3,12 +3,12 @@
 from argparse import Namespace
 from functools import partial
 
-from fencepost.cli import run_details_text
-from fencepost.cli.job_text import job_fields
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import read_job
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.stdio import use_utf8_stdout
+from fencepost.cli.text import run_details_text
+from fencepost.cli.text.job_text import job_fields
 from fencepost.client import api
 from fencepost.client.records import is_of_job
 from fencepost.client.results import UnexpectedResponse

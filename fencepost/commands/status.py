@@ -7,9 +7,9 @@ from functools import partial
 
 from msgspec import to_builtins
 
-from fencepost.cli import status_text
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text import status_text
 from fencepost.client import api
 from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, Failure

@@ -2,9 +2,9 @@
 
 from argparse import Namespace
 
-from fencepost.cli.job_text import task_table
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text.job_text import task_table
 from fencepost.client import api
 from fencepost.errors import Exit
 

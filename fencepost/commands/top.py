@@ -8,17 +8,17 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, parse_time
 from fencepost.cli.parser import Commands
-from fencepost.cli.run_text import RUN_HEADINGS, run_row
 from fencepost.cli.shell import Shell, add_api_command
-from fencepost.cli.status_text import headline
+from fencepost.cli.text.run_text import RUN_HEADINGS, run_row
+from fencepost.cli.text.status_text import headline
 from fencepost.client import api
 from fencepost.client.formatting import format_duration
 from fencepost.client.records import AnyRun, last_attempt, last_due, printed_name
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Exit, Failure, InputError
-from fencepost.models.cluster import StatusForm
 from fencepost.models.schedules import UpcomingForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.ids import format_timestamp
 
 _ROWS: Final = 100

@@ -4,9 +4,9 @@ from argparse import Namespace
 from contextlib import suppress
 from functools import partial
 
-from fencepost.cli import unknown_text
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text import unknown_text
 from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
 from fencepost.conditions.health import RESTORE_WARNING

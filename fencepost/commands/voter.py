@@ -21,14 +21,14 @@ from fencepost.config.files import load_node
 from fencepost.config.invitation import VOTER, Invitation
 from fencepost.config.secret import only_certificates
 from fencepost.errors import Exit
-from fencepost.models.cluster import REPLACE_VOTER
-from fencepost.models.voter_invitations import (
+from fencepost.models.access.voter_invitations import (
     INVITE_VOTER,
     LIST_VOTER_INVITATIONS,
     InviteVoterBody,
     VoterInvitationsForm,
 )
-from fencepost.process.host_setup import HostSetup
+from fencepost.models.status.cluster import REPLACE_VOTER
+from fencepost.process.voter.host_setup import HostSetup
 from fencepost.provisioning import prepare, remote_access
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 

@@ -18,8 +18,8 @@ from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.runs import RunForm
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.http.webhook_request import Request, build_request
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import Request, build_request
 from fencepost.worker.protocol import Binding, Claim, Endpoint, WebhookTarget
 
 POLL_S: Final = 0.5

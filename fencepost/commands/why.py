@@ -8,12 +8,13 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from fencepost.cli import schedule_text, whole_days
+from fencepost.cli import whole_days
 from fencepost.cli.arguments import query_time, schedule_name
-from fencepost.cli.job_text import job_outcome
 from fencepost.cli.parser import Commands
 from fencepost.cli.run_lookup import read_job
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.text import schedule_text
+from fencepost.cli.text.job_text import job_outcome
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.runner.ids import format_timestamp

@@ -14,8 +14,8 @@ from fencepost.commands.credentials import add_credential, names_argument
 from fencepost.conditions.health import workers_by_credential
 from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import Exit, Failure, Uncertain
-from fencepost.models.cluster import UNLIST_POOLS_HINT
-from fencepost.models.credentials import SET_WORKER_POOLS, WorkerPoolsBody
+from fencepost.models.access.credentials import SET_WORKER_POOLS, WorkerPoolsBody
+from fencepost.models.status.cluster import UNLIST_POOLS_HINT
 from fencepost.startup_signal import remembering_sigterm
 
 
@@ -99,7 +99,7 @@ def _serve(arguments: Namespace) -> int:
         if arguments.config is None and arguments.tasks:  # it lacks the programs and secrets that other jobs need
             config = replace(config, serves=("task",))
         import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
-        from fencepost.process import worker_process
+        from fencepost.process.worker import worker_process
 
         return worker_process.run(
             config,

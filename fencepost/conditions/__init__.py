@@ -25,8 +25,8 @@ from fencepost.conditions import (
     workers,
 )
 from fencepost.conditions.definition import Condition, ConditionType, Finding
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.models.wording import MAX_NAMED, abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {

@@ -6,9 +6,9 @@ from typing import Final
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey
-from fencepost.models.consoles import ConsoleForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
+from fencepost.models.status.consoles import ConsoleForm
 
 catalog: Final = Catalog()
 

@@ -6,8 +6,8 @@ from typing import Final, NamedTuple, Self
 
 from msgspec import Struct
 
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionForm, ConditionKey, Severity
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionForm, ConditionKey, Severity
 
 LASTING_S: Final = 300.0
 """Longer than a restart or a deployment."""

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message, show_run
 from fencepost.conditions.health import WorkerState
-from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.models.common import ActionForm, BulkAction
-from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
-from fencepost.models.interruptions import describe_interruption
-from fencepost.models.marks import Mark
-from fencepost.models.resolve_commands import format_resolve
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.rerun.marks import Mark
+from fencepost.models.status.cluster import StatusForm, TroubledForm
+from fencepost.models.status.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
+from fencepost.models.status.interruptions import describe_interruption
 from fencepost.models.wording import abbreviate, plural
 
 _CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"

@@ -9,8 +9,8 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm, StrandedForm, WorkerForm, WorkersForm
-from fencepost.models.conditions import ConditionKey, UnresolvedHostForm
+from fencepost.models.status.cluster import StatusForm, StrandedForm, WorkerForm, WorkersForm
+from fencepost.models.status.conditions import ConditionKey, UnresolvedHostForm
 from fencepost.models.wording import abbreviate, plural
 
 CERTIFICATE_WARNING_DAYS: Final = 60

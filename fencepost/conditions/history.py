@@ -5,7 +5,7 @@ from typing import Final
 
 from fencepost.conditions.definition import Catalog, Finding
 from fencepost.manual import cite
-from fencepost.models.cluster import RollbackForm, StatusForm
+from fencepost.models.status.cluster import RollbackForm, StatusForm
 
 _RECOVERY: Final = (
     "all voters, then run `fencepost backup --from` on the newest data directory and `fencepost restore`"

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from fencepost.conditions.definition import Condition
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.conditions import ConditionKey
 
 
 @dataclass(frozen=True, slots=True)

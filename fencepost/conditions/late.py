@@ -7,9 +7,9 @@ from typing import Final
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey
-from fencepost.models.late import LateGroupForm
+from fencepost.models.outstanding.late import LateGroupForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.models.wording import plural
 
 NAME: Final = "late"

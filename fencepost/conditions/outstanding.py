@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
-from fencepost.models.outstanding import OutstandingGroupForm
-from fencepost.models.reason_text import describe_reasons
+from fencepost.models.outstanding.outstanding_work import OutstandingGroupForm
+from fencepost.models.rerun.reason_text import describe_reasons
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
 
 NAME: Final = "outstanding"
 _LIST: Final = Link(

@@ -8,7 +8,7 @@ from typing import Final
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import RUN_RECOVER, Condition
 from fencepost.conditions.titles import title_of
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.models.wording import abbreviate
 
 MAX_TEXT_CHARS: Final = 900

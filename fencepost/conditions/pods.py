@@ -5,8 +5,8 @@ from typing import Final
 
 from fencepost.conditions.definition import Catalog, Finding
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import UntrackedPodForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import UntrackedPodForm
 from fencepost.worker.protocol.adoption import CLUSTER_ANNOTATION, STOPPED_STATES
 
 _PAGE: Final = cite("docs/jobs/kubernetes-pods.md")

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ContradictedForm
-from fencepost.models.resolve_commands import format_resolve
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ContradictedForm
 
 catalog: Final = Catalog()
 

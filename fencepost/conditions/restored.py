@@ -5,8 +5,8 @@ from typing import Final
 
 from fencepost.conditions.definition import Catalog, Condition, Finding, Message, unknown_runs
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
-from fencepost.models.restored import LIST_COMMAND
+from fencepost.models.recovery.restored import LIST_COMMAND
+from fencepost.models.status.cluster import StatusForm
 from fencepost.models.wording import abbreviate, plural
 
 NAME: Final = "restored_runs"

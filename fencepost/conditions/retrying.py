@@ -5,8 +5,8 @@ from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey, RetryingForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey, RetryingForm
 
 WORK_RETRYING: Final = "work_retrying"
 _FIX: Final = "Fix the cause. Retries continue while the jobs have attempts left."

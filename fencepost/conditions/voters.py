@@ -8,10 +8,10 @@ from typing import Final
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION
-from fencepost.models.version_hold import HOLD_VARIABLE, RELEASE_HOLD, describe_holders
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
+from fencepost.models.status.version_hold import HOLD_VARIABLE, RELEASE_HOLD, describe_holders
 from fencepost.models.wording import format_duration, plural
 
 BACKUP_OLD: Final = timedelta(days=2)

@@ -8,8 +8,8 @@ from typing import Final
 from fencepost.conditions import health, late
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run, unknown_runs
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm, StrandedForm
-from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
+from fencepost.models.status.cluster import StatusForm, StrandedForm
+from fencepost.models.status.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
 from fencepost.models.wording import abbreviate, plural, printable
 from fencepost.worker.protocol.declarations import MAX_CHECKED, MAX_DECLARED
 

@@ -10,8 +10,8 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page, show_run, unknown_runs
 from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
-from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.models.wording import MAX_NAMED, abbreviate, format_duration, plural
 
 LOW_DISK_BYTES: Final = 256 << 20

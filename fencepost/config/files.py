@@ -44,14 +44,14 @@ from fencepost.config.toml_lines import Keys
 from fencepost.config.values import check_cluster_id, parse_balancer, parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.errors import InputError
-from fencepost.models.scope import RateLimit
+from fencepost.models.access.scope import RateLimit
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.forms.log_url import check_console_url, check_log_url
 from fencepost.runner.settings import ANY_NAMESPACE, JobQuotaForm
 from fencepost.runner.settings import Timing as RunnerTiming
+from fencepost.worker.engine.http.proxy import Proxy
 from fencepost.worker.engine.output_folder import OutputLimits
 from fencepost.worker.engine.pods.settings import KubernetesSettings
-from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.slots import MAX_POOLS, Places

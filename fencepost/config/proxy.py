@@ -12,7 +12,7 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import resolve_path
 from fencepost.worker.engine.base import Refused
-from fencepost.worker.engine.proxy import Proxy
+from fencepost.worker.engine.http.proxy import Proxy
 from fencepost.worker.engine.secret_files import read_secret
 from fencepost.worker.protocol.http_rules import HOSTNAME, Unsendable, split_url
 

@@ -6,7 +6,7 @@ from fencepost.config.nearest import quoted
 from fencepost.errors import InputError
 from fencepost.manual import cite
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION
-from fencepost.models.version_hold import HOLD_VARIABLE
+from fencepost.models.status.version_hold import HOLD_VARIABLE
 
 
 def read_held_version(environ: Mapping[str, str], supported: int) -> int | None:

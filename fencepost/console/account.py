@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.results import Result
-from fencepost.console.form_keys import FormKey
+from fencepost.console.dialogs.form_keys import FormKey
 from fencepost.errors import Failure, Forbidden, Unauthenticated
 from fencepost.models.calls import Change, Read
 

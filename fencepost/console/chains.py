@@ -9,8 +9,8 @@ from fencepost.client.grouping import group_by
 from fencepost.client.records import IN_PROGRESS, parameter_assignments, schedule_of
 from fencepost.console.account import Fetched
 from fencepost.models.calls import Read
-from fencepost.models.reasons import ReasonForm
-from fencepost.models.resolutions import DONE
+from fencepost.models.outstanding.resolutions import DONE
+from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import RunForm, ShowForm
 from fencepost.models.schedules import BackfillForm
 

@@ -10,12 +10,12 @@ from fencepost.client import api
 from fencepost.client.paging import remaining_call
 from fencepost.cluster.http.access import NamespaceScope
 from fencepost.conditions import health
+from fencepost.console.access.sessions import Session
 from fencepost.console.account import FRESH_S, Fetched
-from fencepost.console.sessions import Session
 from fencepost.console.times import Times
 from fencepost.models.calls import Call, Read
-from fencepost.models.cluster import StatusForm
-from fencepost.models.resolutions import RESOLVABLE, RESOLVE
+from fencepost.models.outstanding.resolutions import RESOLVABLE, RESOLVE
+from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.authorization import MANAGEMENT
 
 T = TypeVar("T")

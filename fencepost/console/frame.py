@@ -8,7 +8,7 @@ from typing import Final, Literal
 from fencepost.conditions import health
 from fencepost.conditions.health import describe_no_owner, describe_seeking_owner
 from fencepost.console.account import Fetched
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.ids import format_timestamp
 
 LIVE_S: Final = 3.0

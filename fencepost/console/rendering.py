@@ -14,13 +14,13 @@ from markupsafe import Markup
 from fencepost.client.formatting import plural
 from fencepost.client.records import printed_name
 from fencepost.client.review import STILL_WANTED, TRUNCATED, has_truncated_error
-from fencepost.console.causes import run_time
 from fencepost.console.context import MissingParameter, Params
-from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
-from fencepost.console.output import plain
-from fencepost.console.outstanding import dialog_fields, run_button
-from fencepost.console.run_rows import describe_contradiction, describe_skip
-from fencepost.console.tasks import task_bars, task_url
+from fencepost.console.dialogs.run_again import dialog_fields, run_button
+from fencepost.console.panels.causes import run_time
+from fencepost.console.panels.jobs import job_arguments, job_note, job_url, split_job_name, work_name
+from fencepost.console.panels.output import plain
+from fencepost.console.panels.run_rows import describe_contradiction, describe_skip
+from fencepost.console.panels.tasks import task_bars, task_url
 from fencepost.console.times import duration
 from fencepost.runner.ids import is_job
 

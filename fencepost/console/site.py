@@ -18,21 +18,21 @@ from aiohttp import web
 from fencepost.client import api
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.config.invitation import Invitation
-from fencepost.console.actions import ACTIONS, AnyAction
+from fencepost.console.access.guard import rejection_reason
+from fencepost.console.access.invitations import TOKEN_BYTES, activate_token, decode_invitation
+from fencepost.console.access.sessions import Session
+from fencepost.console.access.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult, is_invitation
 from fencepost.console.api_proxy import ApiProxy, api_disabled
 from fencepost.console.context import BadRequest, PageContext, Params
-from fencepost.console.form_keys import FormKey, FormKeys
+from fencepost.console.dialogs.actions import ACTIONS, AnyAction
+from fencepost.console.dialogs.form_keys import FormKey, FormKeys
+from fencepost.console.dialogs.outcome import Outcome, not_sent, perform
+from fencepost.console.dialogs.review import ANSWERS, Submission
 from fencepost.console.frame import build_frame
-from fencepost.console.guard import rejection_reason
 from fencepost.console.health import Readiness, serve_healthz
-from fencepost.console.invitations import TOKEN_BYTES, activate_token, decode_invitation
-from fencepost.console.outcome import Outcome, not_sent, perform
 from fencepost.console.pages import FILES, PAGES
 from fencepost.console.pages.page import File, Page
 from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
-from fencepost.console.review import ANSWERS, Submission
-from fencepost.console.sessions import Session
-from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult, is_invitation
 from fencepost.console.times import Times
 from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.runs import RERUN

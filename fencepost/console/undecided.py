@@ -8,9 +8,9 @@ from typing import Final
 from fencepost.client import api
 from fencepost.conditions.definition import Condition
 from fencepost.console.context import PageContext
-from fencepost.models.cluster import StatusForm
-from fencepost.models.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.queries import MAX_ROWS
+from fencepost.models.status.cluster import StatusForm
 
 REFRESH_S: Final = 30.0
 """A lost run or a person's change refreshes the lists at once."""

@@ -14,7 +14,7 @@ from fencepost.worker.task import around_task, defer_import, process_setup
 if sys.argv[1:2] == ["fencepost_worker"]:  # loading the project's models and running its checks can take seconds
     remember_sigterm()
     if sys.platform != "win32":
-        from fencepost.process.crash_dumps import enable_crash_dumps
+        from fencepost.process.worker.crash_dumps import enable_crash_dumps
 
         enable_crash_dumps()
 

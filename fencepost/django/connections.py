@@ -1,6 +1,6 @@
 """Releases a task's database connections and cache clients when it finishes.
 
-`worker/engine/attempt_context.py` has already dropped those that it inherited, with or without this app.
+`worker/engine/python_tasks/attempt_context.py` has already dropped those that it inherited, with or without this app.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django import db
 from django.core.cache import caches
 
-from fencepost.worker.engine.task_log import logging_cleanup_errors
+from fencepost.worker.engine.python_tasks.task_log import logging_cleanup_errors
 from fencepost.worker.task import Run
 
 

@@ -20,7 +20,7 @@ from django.db.backends.signals import connection_created
 
 from fencepost.client.application.submission_checks import add_submission_check
 from fencepost.manual import cite
-from fencepost.worker.engine.integrations import optional
+from fencepost.worker.engine.python_tasks.integrations import optional
 
 # ruff: noqa: SLF001 - Django and asgiref have no public names for these, and those of `sys` are documented
 

@@ -38,8 +38,8 @@ from fencepost.doctor.local_worker import check_local_worker, is_unregistered
 from fencepost.doctor.pools import check_pools
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
-from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION
+from fencepost.models.status.cluster import StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
 WORKER_LOW_BYTES: Final = 80 << 20

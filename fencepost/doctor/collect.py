@@ -43,10 +43,10 @@ from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loo
 from fencepost.doctor.local_worker import find_local_worker
 from fencepost.doctor.probes import probe_all, probe_own_listener
 from fencepost.errors import InputError
-from fencepost.process.accounts import check_accounts, root_warnings
 from fencepost.process.certificates import load_voter_tls
-from fencepost.process.systemd import read_unit
 from fencepost.process.task_modules import GROUP
+from fencepost.process.voter.systemd import read_unit
+from fencepost.process.worker.accounts import check_accounts, root_warnings
 from fencepost.provisioning.data_dirs import layout_problem
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 from fencepost.provisioning.voter_folders import names_after_growth

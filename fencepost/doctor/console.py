@@ -11,7 +11,7 @@ from fencepost.doctor.host import port_state
 from fencepost.doctor.host_checks import Check
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
-from fencepost.models.consoles import ConsoleForm
+from fencepost.models.status.consoles import ConsoleForm
 
 
 def collect_console_facts(file: Path, now_ms: int) -> ConsoleFacts | None:
@@ -19,7 +19,7 @@ def collect_console_facts(file: Path, now_ms: int) -> ConsoleFacts | None:
     config = load_console(file)
     if not config.api or port_state(config.listen) == "elsewhere":
         return None
-    from fencepost.process.console_probe import probe_console, probe_context  # noqa: PLC0415 - slow to load
+    from fencepost.process.voter.console_probe import probe_console, probe_context  # noqa: PLC0415 - slow to load
 
     found = probe_console(ConsoleForm("", config.local_url), probe_context(None), now_ms)
     return ConsoleFacts(file, found, start_command("console", file))

@@ -11,8 +11,8 @@ from fencepost.client.results import Result
 from fencepost.config.address import Address
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.files import NodeConfig, WorkerConfig
-from fencepost.models.consoles import ConsoleForm
-from fencepost.process.systemd import Unit
+from fencepost.models.status.consoles import ConsoleForm
+from fencepost.process.voter.systemd import Unit
 from fencepost.provisioning.local_worker import PendingWorker
 from fencepost.worker.stuck_slots import StuckSlots
 

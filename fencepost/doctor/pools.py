@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from fencepost.doctor.facts import CredentialScope, NodeFacts, WorkerFacts
 from fencepost.doctor.host_checks import Check
-from fencepost.models.cluster import ALLOW_POOL_HINT, UNLIST_POOLS_HINT
+from fencepost.models.status.cluster import ALLOW_POOL_HINT, UNLIST_POOLS_HINT
 
 
 def check_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:

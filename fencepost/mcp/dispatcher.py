@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.cli.parser import Parser
-from fencepost.cli.unknown_text import attest_command
+from fencepost.cli.text.unknown_text import attest_command
 from fencepost.client.records import is_attestable
 from fencepost.client.results import Result as ApiResult
 from fencepost.client.results import UnexpectedResponse
@@ -19,7 +19,7 @@ from fencepost.mcp.tools import ATTEST_TOOL, PROPOSE, Tool
 from fencepost.mcp.untrusted import mark_untrusted
 from fencepost.models.facts import ValueChange
 from fencepost.models.runs import ShowForm
-from fencepost.runner.management.api.value_changes import redact_change
+from fencepost.runner.management.api.access.value_changes import redact_change
 from fencepost.stdin.line_commands import LineCommands
 from fencepost.stdin.line_splitter import Line
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from fencepost.models.calls import Mutation
 from fencepost.models.common import ActionForm, JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
-from fencepost.models.marks import MarkText
-from fencepost.models.reasons import ReasonForm
-from fencepost.models.resolutions import RESOLVABLE, Decision
+from fencepost.models.outstanding.resolutions import RESOLVABLE, Decision
+from fencepost.models.rerun.marks import MarkText
+from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
 
 BulkAction: TypeAlias = Literal["rerun", "cancel", "resolve", "retry_now"]

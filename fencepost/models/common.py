@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal, Self, TypeAlias, ge
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from fencepost.models.marks import Mark
-from fencepost.models.reason_text import describe_reasons
-from fencepost.models.reasons import ReasonForm
+from fencepost.models.rerun.marks import Mark
+from fencepost.models.rerun.reason_text import describe_reasons
+from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.worker.protocol.targets import NAME_PATTERN
 
 # Per request. The state machine enforces these too, so changing one needs a new cluster version.

@@ -6,8 +6,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, RunId, ScheduleName
-from fencepost.models.marks import MarkText
-from fencepost.models.resolutions import ResolutionForm
+from fencepost.models.outstanding.resolutions import ResolutionForm
+from fencepost.models.rerun.marks import MarkText
 from fencepost.worker.protocol.targets import Value
 
 

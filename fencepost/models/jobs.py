@@ -8,8 +8,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import JobStateName, Name
 from fencepost.models.definitions import RetryBody
-from fencepost.models.outstanding import OutstandingForm
-from fencepost.models.resolutions import RESOLVABLE, ResolutionForm
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.outstanding.resolutions import RESOLVABLE, ResolutionForm
 from fencepost.models.uuid7 import derive_key
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 

@@ -7,19 +7,19 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
 
+from fencepost.models.access.credentials import CredentialForm
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import ReadRoute
-from fencepost.models.cluster import WorkersForm
 from fencepost.models.common import MAX_ATTEMPT, MAX_SCHEDULES, RUN_STATES, Source
-from fencepost.models.credentials import CredentialForm
-from fencepost.models.decisions import DecisionForm
 from fencepost.models.definitions import ApplyBody, DefinitionForm
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
 from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
-from fencepost.models.outstanding import UnfinishedForm
-from fencepost.models.restored import RestoredDetails
+from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.outstanding_work import UnfinishedForm
+from fencepost.models.recovery.restored import RestoredDetails
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
 from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
+from fencepost.models.status.cluster import WorkersForm
 from fencepost.models.tasks import TaskForm
 from fencepost.worker.protocol import StreamName
 

@@ -11,12 +11,12 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import AuditText, Decided, RunId, RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
-from fencepost.models.interruptions import describe_interruption, reported_stop_cause
-from fencepost.models.marks import MarkText
-from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.models.periods import RunPeriodForm
-from fencepost.models.reasons import ReasonForm
-from fencepost.models.resolutions import ResolutionForm
+from fencepost.models.rerun.marks import MarkText
+from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.status.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.wording import describe_attempt_end, failure_line
 from fencepost.worker.protocol.worker_pod import WorkerPod
 

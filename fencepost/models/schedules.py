@@ -7,12 +7,12 @@ from msgspec import UNSET, Struct, UnsetType, field
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName, Source
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
-from fencepost.models.marks import MarkText
+from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.models.params import ParamValues
 from fencepost.models.periods import RecentPeriodForm, RunPeriodForm
-from fencepost.models.reasons import ReasonForm
-from fencepost.models.recovery import SkippedMeanwhile
-from fencepost.models.resolutions import ResolutionForm
+from fencepost.models.recovery.attestations import SkippedMeanwhile
+from fencepost.models.rerun.marks import MarkText
+from fencepost.models.rerun.reasons import ReasonForm
 
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 StallKind = Literal["blocked", "behind"]

@@ -10,7 +10,7 @@ from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.workers.task_fit import first_argument_error
-from fencepost.worker.engine.signature import BadArguments, Signature, signatures
+from fencepost.worker.engine.python_tasks.signature import BadArguments, Signature, signatures
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import registered

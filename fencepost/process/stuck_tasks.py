@@ -22,13 +22,13 @@ from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import InputError
 from fencepost.log import get_logger
 from fencepost.process.certificates import open_admission
-from fencepost.process.orphans import kill_descendants
 from fencepost.process.shutdown import exit_now
 from fencepost.process.system import SystemClock, flush_log, log_to_stderr
+from fencepost.process.worker.orphans import kill_descendants
 from fencepost.worker import errors
 from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.admission.reports import command_for_answer, key_of, pending_reports
-from fencepost.worker.engine.keeper_pool import read_record
+from fencepost.worker.engine.commands.keeper_pool import read_record
 from fencepost.worker.ledger.copies import release_reservation, reserve_across_exec
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.recovery import TASK_ENDED, interrupt_tasks, stuck_tasks

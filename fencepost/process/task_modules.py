@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.errors import InputError
-from fencepost.process.green_threads import LATE_PATCH_FIX, has_patched_threads
-from fencepost.worker.engine.signature import Signature, signatures
+from fencepost.process.worker.green_threads import LATE_PATCH_FIX, has_patched_threads
+from fencepost.worker.engine.python_tasks.signature import Signature, signatures
 from fencepost.worker.task import registered, run_deferred_imports
 from fencepost.worker.task_logger import task_logger
 

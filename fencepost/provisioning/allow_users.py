@@ -20,8 +20,8 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure, InputError
 from fencepost.manual import cite
 from fencepost.provisioning.atomic_files import replace_file
-from fencepost.worker.engine import host
-from fencepost.worker.engine.keeper_pool import read_record
+from fencepost.worker.engine.commands.keeper_pool import read_record
+from fencepost.worker.engine.linux import host
 
 DROP_IN: Final = Path(f"/etc/systemd/system/{packaged.WORKER_UNIT}.service.d/users.conf")
 JOB_HOME: Final = Path("/var/lib/fencepost-jobs")

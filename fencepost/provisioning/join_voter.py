@@ -24,7 +24,7 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import resolve_path
 from fencepost.errors import Failure, InputError
 from fencepost.fsync import sync_folder
-from fencepost.models.voter_invitations import SEED_PATTERN, VoterFiles
+from fencepost.models.access.voter_invitations import SEED_PATTERN, VoterFiles
 from fencepost.provisioning import local_worker
 from fencepost.provisioning.atomic_files import replace_file
 from fencepost.provisioning.data_dirs import install, is_vacant, move_aside, require_replaceable

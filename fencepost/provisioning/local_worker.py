@@ -15,8 +15,8 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.files import NodeConfig
 from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure
+from fencepost.models.access.credentials import Digest
 from fencepost.models.common import Name
-from fencepost.models.credentials import Digest
 from fencepost.provisioning import join
 from fencepost.provisioning.atomic_files import replace_file
 

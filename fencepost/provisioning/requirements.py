@@ -35,7 +35,7 @@ def kernel_warning() -> str | None:
     """
     if platform.system() != "Linux":
         return None
-    from fencepost.worker.engine.host import has_pidfd  # noqa: PLC0415 - Linux only
+    from fencepost.worker.engine.linux.host import has_pidfd  # noqa: PLC0415 - Linux only
 
     if has_pidfd():
         return None

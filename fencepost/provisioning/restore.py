@@ -26,7 +26,7 @@ from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.manual import cite
-from fencepost.models.restored import attest_restored_command
+from fencepost.models.recovery.restored import attest_restored_command
 from fencepost.provisioning.data_dirs import (
     aside_path,
     finish_moving_aside,
@@ -40,12 +40,14 @@ from fencepost.provisioning.mounts import is_anchored
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.provisioning.restore_placement import Placement, plan_placement
 from fencepost.provisioning.voter_folders import create_disks, load_voters
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Event
-from fencepost.runner.checkpoint.tables import events, notifications, queries, schema_upgrade
-from fencepost.runner.checkpoint.tables.required_chains import stopped_work
+from fencepost.runner.checkpoint.tables import queries, schema_upgrade
+from fencepost.runner.checkpoint.tables.access import events
+from fencepost.runner.checkpoint.tables.alerts import notifications
+from fencepost.runner.checkpoint.tables.dependants.required_chains import stopped_work
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.ids import format_timestamp
 

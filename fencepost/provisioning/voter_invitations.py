@@ -22,7 +22,7 @@ from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.config.files import NodeConfig
 from fencepost.fsync import sync_folder
 from fencepost.manual import cite
-from fencepost.models.voter_invitations import VoterInvitationForm
+from fencepost.models.access.voter_invitations import VoterInvitationForm
 from fencepost.provisioning.atomic_files import replace_file
 from fencepost.runner.checkpoint.ops.management_ops import Line
 from fencepost.runner.ids import format_timestamp

@@ -5,8 +5,8 @@ from itertools import chain
 from typing import Final
 
 from fencepost.duration import format_duration
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.months import selected_months
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.months import selected_months
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, ScheduleSpec, TriggerSpec
 
 _DAYS_PER_WEEK: Final = 7

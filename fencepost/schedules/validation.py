@@ -14,10 +14,10 @@ from fencepost.models.definitions import ApplyBody
 from fencepost.models.once import Per
 from fencepost.models.schedules import ShiftFields
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, check_timing, next_run, occurrences, timing_of
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.due_twice import DueTwice, find_due_twice
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.shifting import moved_ms
-from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.definitions.notify import rule_spec
@@ -26,7 +26,7 @@ from fencepost.runner.management.definitions.required import is_required_by_defa
 from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.due_times import without_skips
-from fencepost.runner.planning.moves import Placed, place
+from fencepost.runner.planning.shift.moves import Placed, place
 from fencepost.runner.schedule_spec import After, Every, FullName, Manual, Moves, ScheduleSpec, counts_from_apply
 from fencepost.schedules.frequency import describe_frequency
 from fencepost.worker.protocol.kinds import endpoint_of

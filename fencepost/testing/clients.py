@@ -40,7 +40,7 @@ from fencepost.testing.prepared_call import PreparedCall, TaskLoop
 from fencepost.testing.shared_lifespans import LIFESPANS
 from fencepost.testing.task_clients import following_tests
 from fencepost.testing.virtual_loop import may_wait_for_a_loop, outside_event_loop
-from fencepost.worker.engine.task_result import Result
+from fencepost.worker.engine.python_tasks.task_result import Result
 
 T = TypeVar("T")
 Pool = TypeVar("Pool")

@@ -3,7 +3,7 @@
 from typing import Final
 
 from fencepost.conditions.definition import LASTING_S
-from fencepost.runner.management.api.condition_monitor import ConditionMonitor
+from fencepost.runner.management.api.alerts.condition_monitor import ConditionMonitor
 from fencepost.runner.owner.problems import CHECK_EVERY_S
 from fencepost.testing.memory_voter import MemoryVoter
 

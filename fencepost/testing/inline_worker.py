@@ -12,11 +12,12 @@ from fencepost.testing.condition_checks import ConditionChecks
 from fencepost.testing.memory_voter import NAME, TIMING, WORKER, ManualClock, MemoryVoter
 from fencepost.testing.prepared_call import PreparedCall
 from fencepost.worker.admission.reports import pending_reports, poll_entry
-from fencepost.worker.engine import django_caches
 from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.http.webhook_response import response_outcome
 from fencepost.worker.engine.outcome_table import StopCause
-from fencepost.worker.engine.signature import Signature, signatures
-from fencepost.worker.engine.task_attempt import (
+from fencepost.worker.engine.python_tasks import django_caches
+from fencepost.worker.engine.python_tasks.signature import Signature, signatures
+from fencepost.worker.engine.python_tasks.task_attempt import (
     accept_arguments,
     build_run,
     declared_idempotent,
@@ -24,8 +25,7 @@ from fencepost.worker.engine.task_attempt import (
     task_ending,
     task_outcome,
 )
-from fencepost.worker.engine.task_result import Result
-from fencepost.worker.engine.webhook_response import response_outcome
+from fencepost.worker.engine.python_tasks.task_result import Result
 from fencepost.worker.ledger.row import LedgerRow, RecordStop, RowState, outcome_command, step
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.protocol import (

@@ -20,7 +20,8 @@ from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables import alerts, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.alerts import open_alerts
 from fencepost.runner.checkpoint.tables.deadlines import next_deadline_ms
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import StdinHandler
@@ -204,7 +205,7 @@ class MemoryVoter:
 
     def notifies_conditions(self) -> bool:
         with self.lock:
-            return alerts.has_subscriber(self._node.db)
+            return open_alerts.has_subscriber(self._node.db)
 
     def is_cancelling(self, run_id: str) -> bool:
         """Return whether a run's worker must stop it."""

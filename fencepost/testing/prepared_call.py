@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from typing import Final, NoReturn
 
 from fencepost.testing.virtual_loop import close_after, outside_event_loop
-from fencepost.worker.engine import instrumentation
-from fencepost.worker.engine.lifespans import BackgroundLoop
-from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
-from fencepost.worker.engine.task_result import Result
-from fencepost.worker.engine.tracking import Tracker
+from fencepost.worker.engine.python_tasks.lifespans import BackgroundLoop
+from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
+from fencepost.worker.engine.python_tasks.task_result import Result
+from fencepost.worker.engine.tracked_work import instrumentation
+from fencepost.worker.engine.tracked_work.tracking import Tracker
 from fencepost.worker.task import CURRENT_TRACKER, Run, isolated_modules, registered_hooks
 
 _STOP_GRACE_S: Final = 10.0

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.testing.virtual_loop import outside_event_loop
-from fencepost.worker.engine.lifespans import Lifespans
+from fencepost.worker.engine.python_tasks.lifespans import Lifespans
 from fencepost.worker.task import Function, registered_lifespans
 
 

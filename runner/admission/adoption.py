@@ -11,12 +11,13 @@ from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.runner.admission.listing import build_claim
-from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdoptOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
-from fencepost.runner.checkpoint.tables import attestable, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.runner import Runner

@@ -11,16 +11,16 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.runner import ids
-from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.apply.freeze import current_rollback
-from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, history_of
+from fencepost.runner.checkpoint.apply.recovery.freeze import current_rollback
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent, history_of
 from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
 from fencepost.runner.checkpoint.states.once import named_ms
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import WorkerAttempts
 from fencepost.runner.owner.local_times import fixed_offset_s, shifted_offset_s
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.shifted_runs import shifted_to

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from fencepost.runner.admission.listing import build_claim
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run, RunState
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import WorkerAttempts
 from fencepost.runner.owner.local_times import find_offset_s
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.contact import Contact

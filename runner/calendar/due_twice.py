@@ -7,15 +7,15 @@ from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from fencepost.models.once import Per
+from fencepost.runner.calendar.cron.expression import Expression, parse
+from fencepost.runner.calendar.cron.fire_times import LAST_S, offset_s
+from fencepost.runner.calendar.cron.months import at_midnight, selected_months
+from fencepost.runner.calendar.cron.wall import DAY_S, EPOCH_ORDINAL, count_wall_times
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.exclusions import Exclusions
-from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.fire_times import LAST_S, offset_s
 from fencepost.runner.calendar.local_clock import format_local_time
-from fencepost.runner.calendar.months import at_midnight, selected_months
 from fencepost.runner.calendar.pinned_zone import periods_of
 from fencepost.runner.calendar.timing import Timing, next_run
-from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL, count_wall_times
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.schedule_spec import AnyOf, Cron, Every
 

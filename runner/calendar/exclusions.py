@@ -12,9 +12,9 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
+from fencepost.runner.calendar.cron.fields import WEEKDAY, expand_field
+from fencepost.runner.calendar.cron.wall import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY
 from fencepost.runner.calendar.errors import BadExpression, abbreviate
-from fencepost.runner.calendar.fields import WEEKDAY, expand_field
-from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY
 
 MAX_ENTRIES: Final = 1_000
 MAX_DATES: Final = 10_000

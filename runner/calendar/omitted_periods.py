@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.once import Per
+from fencepost.runner.calendar.cron.fire_times import offset_s
 from fencepost.runner.calendar.due_twice import day_of
-from fencepost.runner.calendar.fire_times import offset_s
 from fencepost.runner.calendar.periods import Span, Unit, unbounded, unit_of
 from fencepost.runner.calendar.retiming import last_occurrence_ms
 from fencepost.runner.calendar.timing import Timing, next_run

@@ -19,13 +19,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.once import Per
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import offset_s
+from fencepost.runner.calendar.cron.months import selected_months
+from fencepost.runner.calendar.cron.wall import DAY_S, EPOCH_ORDINAL
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import offset_s
-from fencepost.runner.calendar.months import selected_months
 from fencepost.runner.calendar.searches import next_run, occurrences
 from fencepost.runner.calendar.timing import Timing
-from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL
 from fencepost.runner.local_dates import local_date as local_date  # noqa: PLC0414 - re-export
 from fencepost.runner.local_dates import period_dates
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, TriggerSpec, at_times

@@ -8,9 +8,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from fencepost.runner.calendar import fire_times, zones
+from fencepost.runner.calendar import zones
+from fencepost.runner.calendar.cron import fire_times
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.local_dates import local_date
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- subtracted from local and UTC times alike

@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.runner.calendar.fire_times import offset_s
+from fencepost.runner.calendar.cron.fire_times import offset_s
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.periods import (
     Period,
     SharedPeriod,
@@ -32,7 +33,6 @@ from fencepost.runner.calendar.periods import (
 )
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.timing import Timing
-from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.schedule_spec import AnyOf, Cron, Every, TriggerSpec
 
 LONG_GAP: Final = 1.75

@@ -1,7 +1,7 @@
 """Finds the times at which a new calendar would give a period more runs than either calendar has in it.
 
 This only counts occurrences. Whether the earlier ones really ran is checked when a surplus one falls due, because that
-can change until then; see `checkpoint.tables.surplus`.
+can change until then; see `checkpoint.tables.deployment.surplus`.
 """
 
 from collections.abc import Iterator, Sequence

@@ -7,11 +7,11 @@ from functools import lru_cache
 from itertools import accumulate
 
 from fencepost.models.shift import MAX_MOVE_DAYS
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import offset_periods, offset_s, steady_offset_s
+from fencepost.runner.calendar.cron.wall import DAY_S, wall_times
 from fencepost.runner.calendar.exclusions import Exclusions
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import offset_periods, offset_s, steady_offset_s
 from fencepost.runner.calendar.timing import BusinessDays, Timing
-from fencepost.runner.calendar.wall import DAY_S, wall_times
 from fencepost.runner.schedule_spec import AnyOf, Cron
 
 

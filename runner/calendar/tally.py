@@ -5,11 +5,11 @@ from dataclasses import dataclass, replace
 from datetime import tzinfo
 from itertools import pairwise, takewhile
 
+from fencepost.runner.calendar.cron.expression import Expression, parse
+from fencepost.runner.calendar.cron.fire_times import FIRST_S, LAST_S, OffsetPeriod, offset_periods, steady_offset_s
+from fencepost.runner.calendar.cron.wall import DAY_S, count_wall_times
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
-from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.fire_times import FIRST_S, LAST_S, OffsetPeriod, offset_periods, steady_offset_s
 from fencepost.runner.calendar.timing import Skip, Timing, occurrences
-from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import Cron, Every
 
 

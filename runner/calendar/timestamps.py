@@ -7,8 +7,8 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from fencepost.duration import MS_PER, BadDuration, parse_duration_ms
+from fencepost.runner.calendar.cron.fire_times import LAST_S
 from fencepost.runner.calendar.errors import BadExpression, Key, abbreviate
-from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.zones import zone
 
 RELATIVE_EXAMPLES: Final = "today, yesterday or 18h ago"

@@ -10,11 +10,8 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
-from fencepost.runner.calendar.errors import BadExpression, Key
-from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import (
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import (
     HORIZON_S,
     LAST_S,
     cron_fire_times,
@@ -22,10 +19,13 @@ from fencepost.runner.calendar.fire_times import (
     offset_s,
     steady_offset_s,
 )
+from fencepost.runner.calendar.cron.wall import DAY_S, SEARCH_DAYS
+from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
+from fencepost.runner.calendar.errors import BadExpression, Key
+from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
 from fencepost.runner.calendar.local_clock import format_local_time, format_wall_time, is_in_fold, is_second_pass
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
-from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnEvents, TriggerSpec
 
 MAX_SKIPS: Final = 150

@@ -3,9 +3,9 @@
 from itertools import pairwise
 from typing import Final, assert_never
 
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import LAST_S
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnEvents, TriggerSpec
 

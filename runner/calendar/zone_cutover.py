@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.calendar import zones
-from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.fire_times import LAST_S
+from fencepost.runner.calendar.cron.expression import Expression, parse
+from fencepost.runner.calendar.cron.fire_times import LAST_S
+from fencepost.runner.calendar.cron.wall import DAY_S, count_wall_times
 from fencepost.runner.calendar.pinned_zone import Period, Pin, decode_pin, offset_at, periods_of
-from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import AnyOf, Cron, ScheduleSpec
 
 BLOCK_S: Final = 366 * DAY_S

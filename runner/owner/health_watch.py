@@ -11,9 +11,9 @@ from typing import Final, cast
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import LASTING_S, Condition
-from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ClusterEventType
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     AlertMember,
     AlertUpdate,
@@ -22,8 +22,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Ending,
     WorkStranded,
 )
-from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlerts
-from fencepost.runner.checkpoint.tables.time_jumps import MIN_JUMP_MS
+from fencepost.runner.checkpoint.tables.alerts.open_alerts import LOG, OpenAlerts
+from fencepost.runner.checkpoint.tables.recovery.time_jumps import MIN_JUMP_MS
 from fencepost.runner.owner.problems import CHECK_EVERY_S, CLEAR_AFTER_S, Problem, advance, late_problem_id, parse_ms
 from fencepost.runner.owner.rule_alerts import Check, PageDraft, RuleAlerts
 from fencepost.runner.schedule_spec import STRANDED

@@ -16,8 +16,9 @@ from fencepost.runner.calendar.pinned_zone import decode_pin, offset_before_midn
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
-from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.ports import CheckpointCache

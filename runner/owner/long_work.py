@@ -10,11 +10,11 @@ from typing import Final
 
 from msgspec import UNSET
 
-from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck, allows_definition
+from fencepost.runner.checkpoint.apply.access.target_scope import ScopeCheck, allows_definition
 from fencepost.runner.checkpoint.ops import Change, Op
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.owner.op_queue import QueuedOp, rows_of
 from fencepost.runner.ports import Node

@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Replanned, SetEnabled
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.owner.edits import edited_schedules
-from fencepost.runner.planning.replanning import replan, replan_removal, replan_resumption
+from fencepost.runner.planning.shift.replanning import replan, replan_removal, replan_resumption
 from fencepost.runner.schedule_spec import FullName, changed_keys
 
 

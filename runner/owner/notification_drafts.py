@@ -5,16 +5,16 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.attestation import is_retried_once_attested
-from fencepost.runner.checkpoint.apply.new_runs.new_run import repeat_policy
+from fencepost.runner.checkpoint.apply.recovery.attestation import is_retried_once_attested
+from fencepost.runner.checkpoint.apply.runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.states.repeats import has_outdated_request, ran_without_asking
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.event_queue import Entry
-from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
+from fencepost.runner.checkpoint.tables.alerts.event_queue import Entry
+from fencepost.runner.checkpoint.tables.alerts.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.workers.repeated_losses import has_run_out_of_attempts, needs_isolation
 from fencepost.worker.protocol import INTERRUPTED

@@ -25,10 +25,10 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Materialise, PinZone, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Head, Schedule
-from fencepost.runner.checkpoint.tables.claimable import ScanCursor
-from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
-from fencepost.runner.checkpoint.tables.planned import KnownScopes, WorkScope
-from fencepost.runner.checkpoint.tables.set_aside import SetAside
+from fencepost.runner.checkpoint.tables.runs.claimable import ScanCursor
+from fencepost.runner.checkpoint.tables.runs.set_aside import SetAside
+from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes, WorkScope
+from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey
 from fencepost.runner.owner.epoch_history import EpochHistory, RollbackReport
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs

@@ -9,7 +9,8 @@ from fencepost.cluster.ports import MAX_BUSY_S, Clock
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import result_of
-from fencepost.runner.checkpoint.tables import queries, time_jumps
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.overload import Backlogs
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch

@@ -12,8 +12,8 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.records import Pool, Schedule
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import Need, WorkScope, group_namespaces, need_of
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.schedules.planned import Need, WorkScope, group_namespaces, need_of
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.planning.next_fire_times import round_robin
 from fencepost.runner.workers.assignment import WorkerCapacity

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct, field
 
 from fencepost.conditions.definition import Condition
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
 
 CHECK_EVERY_S: Final = 10.0

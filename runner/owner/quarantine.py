@@ -6,7 +6,7 @@ from typing import Final
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, FollowEdit, LoseOp
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue, PinZone, Prune
-from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 
 QUARANTINE_S: Final = 60.0
 

@@ -12,14 +12,15 @@ from typing import Final
 
 from fencepost.runner.calendar import BadExpression, timing_of
 from fencepost.runner.calendar.periods import Unit, period_in, unit_of
-from fencepost.runner.checkpoint.apply.expired import expired_history, is_tombstone_expired
+from fencepost.runner.checkpoint.apply.runs.expired import expired_history, is_tombstone_expired
 from fencepost.runner.checkpoint.ops import VERSION, Op
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
 MAX_SCANNED: Final = 50

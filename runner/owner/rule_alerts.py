@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import SOON_S
 from fencepost.conditions.pages import PageContents, unlisted_text
-from fencepost.models.conditions import ConditionKey
-from fencepost.models.outstanding import Stage
+from fencepost.models.outstanding.outstanding_work import Stage
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
-from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlert
+from fencepost.runner.checkpoint.tables.alerts.open_alerts import LOG, OpenAlert
 from fencepost.runner.owner.problems import REQUIRED_WORK, Problem, late_problem_id
 
 T = TypeVar("T")

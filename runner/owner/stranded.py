@@ -14,11 +14,11 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Final, NamedTuple
 
-from fencepost.models.cluster import StrandedCause
-from fencepost.runner.checkpoint.apply.follow_edit import edited_target
+from fencepost.models.status.cluster import StrandedCause
+from fencepost.runner.checkpoint.apply.rerun.follow_edit import edited_target
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.waiting import (
+from fencepost.runner.checkpoint.tables.runs.waiting import (
     FAILED_STARTS,
     FUTURE_JOBS,
     START,

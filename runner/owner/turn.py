@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rew
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
 from fencepost.runner.checkpoint.records import AttemptState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
-from fencepost.runner.checkpoint.tables.notifications import Draft
+from fencepost.runner.checkpoint.tables.alerts.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.notification_text import render
 from fencepost.runner.owner.edits import changed_rows, changes_occurrences, edited_schedules

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
 from fencepost.runner.checkpoint.records import Pool
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.proposer import BatchItem

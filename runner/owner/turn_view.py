@@ -8,14 +8,17 @@ from typing import Final
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
 from fencepost.runner.checkpoint.states.run import expiry_ms
-from fencepost.runner.checkpoint.tables import coverage, jobs, period_records, queries, schedule_lists
-from fencepost.runner.checkpoint.tables.claimable import (
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.alerts.notifications import Draft
+from fencepost.runner.checkpoint.tables.jobs import job_rows
+from fencepost.runner.checkpoint.tables.once import period_records
+from fencepost.runner.checkpoint.tables.runs.claimable import (
     ONLY_NOTIFICATIONS,
     Claimable,
     Demand,
@@ -24,12 +27,12 @@ from fencepost.runner.checkpoint.tables.claimable import (
     find_claimable,
     has_pending_notifications,
 )
-from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, find_deliverable
-from fencepost.runner.checkpoint.tables.notifications import Draft
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
-from fencepost.runner.checkpoint.tables.planned import KnownScopes
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
+from fencepost.runner.checkpoint.tables.runs.set_aside import SetAside
+from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
+from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
-from fencepost.runner.checkpoint.tables.set_aside import SetAside
+from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey, find_deliverable
 from fencepost.runner.owner.local_times import with_offset
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
@@ -427,7 +430,7 @@ def _find_jobs(
     if found.start is None or head.frozen:
         return found
     oldest = memory.schedules(db, found.start.schedule_ids)
-    due_by_need = partial(jobs.due_by_need, db, now_ms=query.now_ms, limit=MAX_STARTED)
+    due_by_need = partial(job_rows.due_by_need, db, now_ms=query.now_ms, limit=MAX_STARTED)
     passing = slots.passing(oldest, due_by_need, MAX_STARTED) if len(oldest) == MAX_STARTED else ()
     rows = [*memory.schedules(db, passing), *slots.jobs_to_start(oldest, query.paced)]
     first = rows[: slots.total]
@@ -442,10 +445,10 @@ def find_due_jobs(db: sqlite3.Connection, now_ms: int, expired_ms: int) -> DueJo
     They are capped at `MAX_STARTED` and `MAX_PRUNED` jobs. The result also has the earliest job's due time.
     This takes one query if none is due.
     """
-    next_ms, check_ms = jobs.next_times(db)
+    next_ms, check_ms = job_rows.next_times(db)
     is_due = next_ms is not None and next_ms <= now_ms
     return DueJobs(
-        StartJobs(tuple(jobs.due_fairly(db, now_ms, MAX_STARTED))) if is_due else None,
+        StartJobs(tuple(job_rows.due_fairly(db, now_ms, MAX_STARTED))) if is_due else None,
         PruneJobs(expired_ms, MAX_PRUNED) if check_ms is not None and check_ms <= expired_ms else None,
         next_ms,
     )

@@ -30,8 +30,8 @@ from fencepost.runner.calendar.zone_cutover import updated_offsets
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
-from fencepost.runner.checkpoint.tables.planned import Need, need_of
-from fencepost.runner.planning.moved_plans import next_due_ms, plan_moved
+from fencepost.runner.checkpoint.tables.schedules.planned import Need, need_of
+from fencepost.runner.planning.shift.moved_plans import next_due_ms, plan_moved
 from fencepost.runner.schedule_spec import AnyOf, Every, Missed, max_lateness_ms
 
 # Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).

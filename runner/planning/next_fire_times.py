@@ -7,7 +7,7 @@ from itertools import islice, takewhile
 from typing import Final, TypeVar
 
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables.planned import Need
+from fencepost.runner.checkpoint.tables.schedules.planned import Need
 from fencepost.runner.ids import format_timestamp, occurrence_hash
 from fencepost.runner.planning.due_schedules import NextFireTime, is_current, next_fire_time_of
 from fencepost.runner.planning.sorted_list import SortedList

@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from msgspec import UNSET, Struct, structs
 
 from fencepost.runner.calendar.pinned_zone import offset_before_midnight_gap_s, zone_offset_s
-from fencepost.runner.checkpoint.apply.overlap import ALLOW
+from fencepost.runner.checkpoint.apply.runs.overlap import ALLOW
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Pool, Schedule
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target

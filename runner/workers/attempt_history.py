@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, REFUSED
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
 from fencepost.runner.workers.assignment import can_run, claimable_with
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.repeated_losses import was_lost_twice, workers_with_suspects

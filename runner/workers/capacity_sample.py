@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import Final
 
-from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 from fencepost.runner.workers.assignment import WorkerCapacity, most_free_first
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.worker_groups import WorkerGroup

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Pool
-from fencepost.runner.checkpoint.tables.claimable import ServedScopes
+from fencepost.runner.checkpoint.tables.runs.claimable import ServedScopes
 from fencepost.runner.workers.assignment import WorkerCapacity
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LastPoll, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.orphans import awaits_adoption

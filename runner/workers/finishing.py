@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.worker.protocol import Finish
 

@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec import UNSET
 
-from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
 from fencepost.models.definitions import RetryBody, ScheduleBody
 from fencepost.models.jobs import JobBody
+from fencepost.models.status.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
 from fencepost.models.wording import printable
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.contact import Contact

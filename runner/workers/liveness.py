@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.former_holders import former_workers
-from fencepost.runner.checkpoint.tables.attestable import incarnations_on_host
+from fencepost.runner.checkpoint.tables.recovery.attestable import incarnations_on_host
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.registry import WorkerRegistry

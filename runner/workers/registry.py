@@ -14,7 +14,7 @@ import msgspec
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.tables.open_attempts import HeldAttempts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import HeldAttempts
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.runner.workers.offers import OfferBook

@@ -7,12 +7,12 @@ attempts. A worker therefore gets only one run at a time that was lost twice in 
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import was_attested, was_launched
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.checkpoint.states.run import has_attempts_left
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _LOSSES: Final = 2

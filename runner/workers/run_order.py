@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Iterable
 
-from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 from fencepost.runner.checkpoint.tables.schema import Lane
 
 Overtakers = dict[tuple[str, str, str | None], set[str]]

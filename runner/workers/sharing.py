@@ -10,8 +10,8 @@ from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, Pool
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptKey, AttemptsByWorker
-from fencepost.runner.checkpoint.tables.planned import WorkScope, group_namespaces
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptKey, AttemptsByWorker
+from fencepost.runner.checkpoint.tables.schedules.planned import WorkScope, group_namespaces
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.slots import SlotGroup

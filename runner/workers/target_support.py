@@ -8,9 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Pool
-from fencepost.runner.checkpoint.tables import queries, time_jumps
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.set_aside import Causes, Obstacle
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.recovery import time_jumps
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.set_aside import Causes, Obstacle
 from fencepost.runner.workers.assignment import WorkerCapacity, can_run
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.capacity_sample import CapacitySample

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.models.cluster import StrandedCause
+from fencepost.models.status.cluster import StrandedCause
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import TaskTarget

@@ -5,7 +5,7 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 from fencepost.runner.workers.assignment import can_run
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.task_fit import nested_fit

@@ -7,10 +7,10 @@ import pytest
 from bench.support import noop_worker, product
 from fencepost.config.files import WorkerConfig
 from fencepost.config.layout import Layout
-from fencepost.process import worker_process, worker_startup
+from fencepost.process.worker import worker_process, worker_startup
 from fencepost.provisioning import init
 from fencepost.schedules.schedule_file import load_schedules
-from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.commands.command import CommandEngine
 
 
 def row(**fields: object) -> dict[str, object]:

@@ -10,7 +10,7 @@ import pytest
 
 from contracts.generator.engine import HEADERS, OPTIONAL, document, text
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.remote import PollSettings
+from fencepost.worker.engine.http.remote import PollSettings
 from tests.contracts.schema_check import resolved, validation_errors
 from tests.support.receiver import receiver
 from tests.support.remote_engines import TOKEN, RemoteService, remote_claim, remote_engine

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from contracts.generator.scheduler import HEADERS, OPTIONAL, document, text
 from fencepost.runner.ids import idempotency_key
+from fencepost.worker.engine.http.webhook_request import RESERVED_HEADERS, build_request
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import RESERVED_HEADERS, build_request
 from fencepost.worker.protocol import Endpoint, WebhookTarget
 from tests.contracts.schema_check import validation_errors
 from tests.support.fake_owner import claim

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from contracts.generator.voter_invitations import document, text
-from fencepost.models.voter_invitations import INVITE_VOTER, JOIN_VOTER, InviteVoterBody, JoinVoterBody
+from fencepost.models.access.voter_invitations import INVITE_VOTER, JOIN_VOTER, InviteVoterBody, JoinVoterBody
 from fencepost.runner.authorization import VOTER_INVITE, VOTER_JOIN
 from tests.contracts.schema_check import defined_components, referenced_components, validation_errors
 from tests.support.invitations import Inviter

@@ -7,8 +7,8 @@ from fencepost.client.bulk import BulkResult
 from fencepost.models.bulk import BatchResult
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.worker.protocol import Finish
-from tests.fencepost.console.test_bulk_actions import hidden_fields, serve, states
-from tests.fencepost.console.test_schedule_pages import post_action
+from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields, serve, states
+from tests.fencepost.console.pages.test_schedule_pages import post_action
 from tests.support.management import decoded
 from tests.support.shop import Shop
 

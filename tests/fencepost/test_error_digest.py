@@ -14,9 +14,9 @@ import pytest
 
 from fencepost.error_digest import ANONYMOUS, digest_error, digest_stored_error, find_identifiers
 from fencepost.models.wording import failure_line
-from fencepost.worker.engine import task_result
+from fencepost.worker.engine.http.webhook_response import response_outcome
 from fencepost.worker.engine.output import LAST_BYTES, tail_text
-from fencepost.worker.engine.webhook_response import response_outcome
+from fencepost.worker.engine.python_tasks import task_result
 from fencepost.worker.protocol import MAX_TAIL_BYTES
 from fencepost.worker.task import Run
 

@@ -24,7 +24,7 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.file_keys import FILE_KEYS
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
-from fencepost.runner.calendar.expression import parse
+from fencepost.runner.calendar.cron.expression import parse
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.spelling import decode_apply
 from fencepost.schedules.schedule_file import MAX_ERRORS, load_schedules

@@ -6,7 +6,7 @@ import pytest
 
 import fencepost
 from fencepost.main import main
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations
 from tests.support.console import console

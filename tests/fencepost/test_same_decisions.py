@@ -11,7 +11,7 @@ import fencepost
 from fencepost.commands import parser
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.tools import READ_TOOLS
-from fencepost.models.decisions import Cause
+from fencepost.models.outstanding.decisions import Cause
 from fencepost.stdin.line_commands import LineCommands
 from tests.support import incident
 from tests.support.console import console

@@ -2,7 +2,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-PARTS = "fencepost.main, fencepost.process.runner_process, fencepost.process.worker_process"
+PARTS = "fencepost.main, fencepost.process.voter.runner_process, fencepost.process.worker.worker_process"
 
 
 def test_user_modules_named_like_our_packages_are_not_shadowed(tmp_path: Path) -> None:

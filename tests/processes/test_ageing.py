@@ -20,7 +20,7 @@ import pytest
 
 import fencepost
 from fencepost.cluster.raft.state_digests import MAX_INDICES
-from tests.processes.test_full_disk import mounts, move_to_small_disk  # noqa: F401 - a fixture
+from tests.processes.voter.test_full_disk import mounts, move_to_small_disk  # noqa: F401 - a fixture
 from tests.support.census import PROGRAM, take_census
 from tests.support.processes import STABLE_OWNER, Cluster, events, wait_for
 

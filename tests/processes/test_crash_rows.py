@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.processes.crash_rows import cancel_stories as cancel
 from tests.processes.crash_rows import delivery_stories as delivery
 from tests.processes.crash_rows import job_stories as job

@@ -7,7 +7,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from fencepost.process import one_machine
+from fencepost.process.dev import one_machine
 from tests.support.one_machine import dev
 from tests.support.processes import ENVIRON, free_base_port, wait_for
 

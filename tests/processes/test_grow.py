@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from fencepost.main import main
-from fencepost.process import one_machine
+from fencepost.process.dev import one_machine
 from tests.support.one_machine import BLOCKING_SCHEDULE, child_pids, dev
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, fresh_key, wait_for
 

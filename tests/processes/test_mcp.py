@@ -16,7 +16,7 @@ from mcp import Client
 from mcp.client.stdio import StdioServerParameters
 
 from fencepost.mcp.untrusted import MARK
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, running_cluster, wait_for
 from tests.support.scripted_voter import closed_url, write_operator_config
 from tests.support.side_effects import WAIT_FOR_RELEASE, command_schedule, release_jobs

@@ -10,7 +10,7 @@ import pytest
 import fencepost
 from fencepost.config.client_file import load_client
 from fencepost.runner.management.api.routes import ENDPOINTS
-from tests.processes.test_rollback import trigger, wait_for_state
+from tests.processes.recovery.test_rollback import trigger, wait_for_state
 from tests.support.processes import ROOT, STABLE_OWNER, Cluster, fresh_key, wait_for
 from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs

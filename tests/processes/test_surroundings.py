@@ -15,7 +15,7 @@ TASKS = """
 import ctypes, os, tempfile, time
 from pathlib import Path
 from fencepost import task
-from fencepost.process import crash_dumps
+from fencepost.process.worker import crash_dumps
 
 crash_dumps.FROZEN_S = 1.0
 

@@ -10,8 +10,8 @@ import pytest
 
 from fencepost.conditions import TYPES
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, VERSION
+from tests.processes.access.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
 from tests.processes.test_upgrade import ATTESTATION, MANUAL, PAGE, under_load, use_existing_features
-from tests.processes.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, free_base_port, fresh_key, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
 from tests.upgrades.replay import rows_of

@@ -8,7 +8,7 @@ from pathlib import Path
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import ConditionType
-from fencepost.models.reason_codes import CODES
+from fencepost.models.rerun.reason_codes import CODES
 from fencepost.runner.authorization import LISTENERS, ROLES
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt, attempt_commands, run

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from prometheus_client.core import GaugeMetricFamily
 
-from fencepost.runner.management.api import metrics
+from fencepost.runner.management.api.status import metrics
 from tests.support.management import cluster
 
 HEADS = ("Metric", "Labels", "Value")

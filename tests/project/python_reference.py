@@ -12,7 +12,7 @@ from functools import cache
 import fencepost
 import fencepost.testing
 from fencepost.client.application import results
-from fencepost.process.serving import EmbeddedWorker
+from fencepost.process.worker.serving import EmbeddedWorker
 from tests.project.http_reference import contract, item, markdown
 
 WIDTH = 80

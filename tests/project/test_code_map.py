@@ -1,4 +1,4 @@
-"""The code map and the pages for contributors refer to existing definitions."""
+"""The architecture page and the pages for contributors refer to existing code."""
 
 import ast
 import re
@@ -28,7 +28,6 @@ def definitions_in(body: list[ast.stmt], above: str = "") -> dict[str, ast.stmt]
     [
         ("CONTRIBUTING.md", 1),
         ("fencepost/EXTENDING.md", 20),
-        ("docs/internals/code-map.md", 20),
         ("deploy/release/README.md", 1),
     ],
 )
@@ -40,3 +39,21 @@ def test_every_entry_point_is_defined_in_its_file(page, at_least) -> None:
         for path, name in named
         if name not in definitions_in(ast.parse((ROOT / path).read_text()).body)
     ]
+
+
+ARCHITECTURE = (ROOT / "docs/internals/architecture.md").read_text().partition("## Where the code is")[2]
+LAYERS = {path.split("/")[-1]: ROOT / path for path in re.findall(r"(?m)^\| `([\w/]+)/` \|", ARCHITECTURE)}
+
+
+def test_the_table_of_subjects_has_the_folders_of_every_layer() -> None:
+    rows = re.findall(r"(?m)^\| `(\w+)` \|[^|]+\|([^|]+)\|", ARCHITECTURE)
+    listed = {(layer, subject) for subject, layers in rows for layer in re.findall(r"\w+", layers)}
+    found = {(layer, init.parent.name) for layer, folder in LAYERS.items() for init in folder.glob("*/__init__.py")}
+    assert found - listed == {("apply", "short_path")}  # a faster way through the same rules
+    assert listed <= found
+
+
+def test_the_architecture_page_names_existing_paths() -> None:
+    paths = re.findall(r"`((?:cluster|runner|worker/\w|fencepost)[\w/.]*)`", ARCHITECTURE)
+    assert len(paths) > 20
+    assert [path for path in paths if not (ROOT / path).exists()] == []

@@ -13,13 +13,13 @@ import pytest
 
 from fencepost.commands import parser
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED, UPSTREAM_SETTLED
-from fencepost.models.resolutions import UNRECORDED
+from fencepost.models.outstanding.resolutions import UNRECORDED
 from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.schedule_spec import Missed
-from fencepost.worker.engine.command import INHERITED_VARIABLES
+from fencepost.worker.engine.commands.command import INHERITED_VARIABLES
 from tests.support.examples import write_python_examples
 from tests.support.one_machine import dev
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for

@@ -7,7 +7,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 SCHEMA = "runner/checkpoint/tables/schema.py"
-DRAFTS = "runner/checkpoint/tables/notifications.py"  # reads the trigger that it tests
+DRAFTS = "runner/checkpoint/tables/alerts/notifications.py"  # reads the trigger that it tests
 
 # What to write instead, the raw spelling, an example of it, and the files that may use it.
 SPELLINGS = [

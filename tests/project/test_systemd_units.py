@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.commands import parser
-from fencepost.process.host_shutdown import EXIT_S
-from fencepost.process.supervised_process import STOP_TIMEOUT_S
+from fencepost.process.dev.supervised_process import STOP_TIMEOUT_S
+from fencepost.process.worker.host_shutdown import EXIT_S
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
 from tests.support.production import PAGE, example

@@ -35,7 +35,7 @@ PROMISES = (
     "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-killed-two voters]",
     "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-held-two voters]",
     "tests/upgrades/test_busy_clusters.py::test_a_cluster_of_the_real_build_continues[0.1.0-kill-two voters]",
-    "tests/processes/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
+    "tests/processes/recovery/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
 )
 """The tests of what users rely on in an upgrade or a disaster. They stay in the gate, however long they take."""
 

@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.runner.checkpoint.apply import credentials
+from fencepost.runner.checkpoint.apply.access import credentials
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
     JoinCredential,

@@ -17,7 +17,7 @@ import pytest
 
 from fencepost.cluster.http.listener import Request
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
-from fencepost.runner.checkpoint.tables import jobs
+from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.api.ports import JoinConfig
@@ -107,7 +107,7 @@ def test_a_million_jobs_a_day_are_accepted_run_once_and_pruned_at_the_same_rate(
         async with running(one):
             await application.work_for(FILLING_S)
             retained, (pages,) = application.submitted, db.execute("PRAGMA page_count").fetchone()
-            assert jobs.usage(db, "demo")[0] == retained
+            assert job_rows.usage(db, "demo")[0] == retained
             one.clock.suspended_s += WEEK_S - FILLING_S - 60
             assert not await application.submit(0), "it is still deduplicated"
             await application.work_for(STEADY_S)

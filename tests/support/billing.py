@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.peers.postgres import Postgres
-from tests.processes.test_django import stop_database
+from tests.processes.frameworks.test_django import stop_database
 from tests.support.processes import ENVIRON, HANG_S, ROOT
 
 EXAMPLE = ROOT / "examples/billing"

@@ -9,16 +9,17 @@ from msgspec.structs import replace
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, LoseOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Operation
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Attempt, Run
-from fencepost.runner.checkpoint.tables import claimable, queries
-from fencepost.runner.checkpoint.tables.notifications import drafts
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.alerts.notifications import drafts
+from fencepost.runner.checkpoint.tables.runs import claimable
 from fencepost.runner.management.forms.fact_text import describe_event
 from fencepost.runner.notification_text import render
 from fencepost.worker.protocol import AnyReport, Binding, Finish

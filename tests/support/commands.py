@@ -10,11 +10,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine import host
-from fencepost.worker.engine.command import CommandEngine, CommandWork
-from fencepost.worker.engine.keeper_pool import read_record
+from fencepost.worker.engine.commands.command import CommandEngine, CommandWork
+from fencepost.worker.engine.commands.keeper_pool import read_record
+from fencepost.worker.engine.commands.record import Limits
+from fencepost.worker.engine.linux import host
 from fencepost.worker.engine.output_folder import OutputFolder
-from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import CommandTarget

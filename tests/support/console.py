@@ -16,13 +16,13 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import bind_socket
 from fencepost.config.address import Address
 from fencepost.config.console_file import ConsoleConfig
+from fencepost.console.access.links import SignInLinks
+from fencepost.console.access.sessions import Sessions
+from fencepost.console.access.sign_in import Authenticator
 from fencepost.console.api_proxy import ApiProxy
-from fencepost.console.form_keys import FormKeys
-from fencepost.console.links import SignInLinks
+from fencepost.console.dialogs.form_keys import FormKeys
 from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
 from fencepost.console.rendering import Renderer
-from fencepost.console.sessions import Sessions
-from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
 from fencepost.failover.selector import VoterSelector
 from fencepost.runner.ids import uuid7

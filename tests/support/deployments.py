@@ -15,7 +15,8 @@ from fencepost.cli.shell import Shell
 from fencepost.client.application import declared_schedules
 from fencepost.commands import parser
 from fencepost.errors import Failure
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from tests.support import incident
 from tests.support.occurrences import ScheduleDriver
 

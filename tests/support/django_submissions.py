@@ -1,4 +1,4 @@
-"""A Django project and its tests, in one module, which `tests/processes/test_django_transactions.py` runs."""
+"""A Django project and its tests, in one module, which `tests/processes/frameworks/test_django_transactions.py` runs."""
 
 import asyncio
 import linecache

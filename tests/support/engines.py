@@ -13,15 +13,15 @@ from pathlib import Path
 from types import MappingProxyType, SimpleNamespace
 from typing import Protocol
 
-from fencepost.worker.engine import host
 from fencepost.worker.engine.base import Engine
-from fencepost.worker.engine.record import Limits
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.engine.commands.record import Limits
+from fencepost.worker.engine.linux import host
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.protocol import Claim, CommandTarget, TaskTarget
 from fencepost.worker.task import Run
 from tests.explore.simulate.engine import FOR_EVER_S, Behaviour, Machine, SimulatedEngine
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.explore.simulate.plan import Plan
 from tests.support import commands, remote_engines
 from tests.support.fake_owner import claim
@@ -325,9 +325,9 @@ class SimulatedHarness:
 
     @asynccontextmanager
     async def incarnation(self) -> AsyncIterator[Engine]:
-        life = Incarnation("host")
-        yield SimulatedEngine(self.world, self.machine, life)
-        self.machine.worker_died(life, power=False)
+        lifetime = Lifetime("host")
+        yield SimulatedEngine(self.world, self.machine, lifetime)
+        self.machine.worker_died(lifetime, power=False)
 
     def claim(self) -> Claim:
         return claim((self.run_id, 1), incarnation="i", ledger="l")

@@ -14,7 +14,7 @@ from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, Outc
 from fencepost.cluster.ports import Leadership, LongWork, PeerClock, PeerStatus, Status
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.clock import VirtualClock

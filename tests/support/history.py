@@ -1,7 +1,7 @@
 """Reads a checkpoint's runs and skip ranges as the API lists them."""
 
-from fencepost.runner.checkpoint.tables.run_lists import page_of_history
-from fencepost.runner.checkpoint.tables.selection import Selection
+from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_history
+from fencepost.runner.checkpoint.tables.runs.selection import Selection
 
 
 def read_history(db, *, limit, state=None, **filters):

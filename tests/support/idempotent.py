@@ -2,7 +2,7 @@
 
 from msgspec import UNSET
 
-from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, LoseOp, ReportOp
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.tables import queries

@@ -17,7 +17,7 @@ from fencepost.config.files import load_node
 from fencepost.config.invitation import VOTER, Invitation
 from fencepost.config.layout import Layout
 from fencepost.errors import Failure, Uncertain
-from fencepost.models.voter_invitations import (
+from fencepost.models.access.voter_invitations import (
     DOWNLOAD_DISK_FILE,
     INVITE_VOTER,
     JOIN_VOTER,
@@ -26,7 +26,7 @@ from fencepost.models.voter_invitations import (
     InviteVoterBody,
     JoinVoterBody,
 )
-from fencepost.process.voter_invitations import VoterInvitations
+from fencepost.process.voter.voter_invitations import VoterInvitations
 from fencepost.provisioning import init
 from fencepost.provisioning.join_voter import VoterJoin
 from tests.support.configuration import CLUSTER

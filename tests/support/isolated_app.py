@@ -171,7 +171,7 @@ def unaware(_run, place: Path, how: str):
 @task("had-helper", isolation="process")
 def had_helper(run, place: Path, how: str, age_s: float):
     """Have a subprocess that exits `age_s` before a SIGTERM, and return without reading `run.cancelled`."""
-    reaped_children = sys.modules["fencepost.worker.engine.reaped_children"]
+    reaped_children = sys.modules["fencepost.worker.engine.isolation.reaped_children"]
     reaped_children.monotonic = lambda: 0.0
 
     async def in_asyncio():

@@ -3,11 +3,12 @@
 from typing import Any
 
 from fencepost.cluster.http.listener import Reply
-from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, Acquire, Command, Op, encode
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.owner.edits import edited_schedules
 from fencepost.runner.owner.moved_edits import concerns_shift, with_replanning
 from fencepost.runner.owner.op_queue import checked_size

@@ -8,10 +8,10 @@ from random import Random
 
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.runner.checkpoint.tables import slices
-from fencepost.runner.management.api.condition_monitor import monitor_conditions
+from fencepost.runner.management.api.alerts.condition_monitor import monitor_conditions
 from fencepost.runner.management.api.ports import JoinConfig
-from fencepost.runner.management.api.probes import scan_status
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.api.status.probes import scan_status
 from fencepost.runner.schedule_spec import EndpointSpec, OnEvents, Retry
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol import Endpoint, WebhookTarget

@@ -2,11 +2,12 @@
 
 from datetime import datetime
 
-from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.owner.moved_edits import end_of_pause
 from fencepost.runner.planning.due_schedules import plan_before_edit

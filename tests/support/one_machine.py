@@ -36,7 +36,7 @@ def environment_of(system: str) -> dict[str, str]:
 
 def fencepost_on_reserved_ports() -> list[str]:
     """Reserve ports and return a `fencepost` command whose `dev` and `up` use them for a new cluster."""
-    ports = f"from fencepost.process import one_machine; one_machine.BASE_PORTS = [{free_base_port(3)}]"
+    ports = f"from fencepost.process.dev import one_machine; one_machine.BASE_PORTS = [{free_base_port(3)}]"
     return [sys.executable, "-c", f"{ports}; import fencepost.__main__"]
 
 

@@ -5,13 +5,14 @@ Times are UTC in 2026, written `MM-DD` or `MM-DD HH:MM`. 25 January is a Sunday,
 
 from datetime import UTC, datetime
 
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.owner.moved_edits import end_of_pause
 from fencepost.runner.planning.due_schedules import next_fire_time_of, plan_catch_up, restore_cutoffs

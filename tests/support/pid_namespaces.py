@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.support.processes import ENVIRON, HANG_S, ROOT, wait_for
 
 _IMPORT_PATH = [ROOT, *(Path(each).absolute() for each in os.environ.get("PYTHONPATH", "").split(":") if each)]

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from fencepost.cluster.http.accepting import stop_accepting
 from fencepost.worker.capability import MINT, LaunchCapability
+from fencepost.worker.engine.http.webhook import Delivery, WebhookEngine
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook import Delivery, WebhookEngine
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import Claim, Endpoint, Value, WebhookTarget
 from tests.support.commands import HostClock

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from fencepost.worker.engine.remote import PollSettings, RemoteEngine
+from fencepost.worker.engine.http.remote import PollSettings, RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.protocol import Claim, Endpoint, RemoteTarget, SecretName
 from tests.support import commands

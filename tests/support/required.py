@@ -9,7 +9,7 @@ from unittest.mock import patch
 from fencepost.cli.shell import Shell
 from fencepost.commands import parser
 from fencepost.errors import Exit, Failure
-from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.events import ALL_EVENTS
+from fencepost.runner.checkpoint.tables.access.events import ALL_EVENTS
 from tests.support.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
 
 DAY_MS = 24 * HOUR_MS

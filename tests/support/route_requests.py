@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.history import RUN_LIMITS
-from fencepost.runner.management.api.run_totals import MAX_COUNTED
+from fencepost.runner.checkpoint.tables.runs.history import RUN_LIMITS
+from fencepost.runner.management.api.status.run_totals import MAX_COUNTED
 from tests.support.large_site import name_of, run_of
 from tests.support.management import OPERATOR, RECOVERY, TENANT
 from tests.support.required import BANK, DAY_MS, JOB, schedule

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import EventType
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, WorkerAttempts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, WorkerAttempts
 from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnEvents, Retry, ScheduleSpec
 from fencepost.runner.workers.assignment import most_free_first, worker_capacity
 from fencepost.runner.workers.contact import AttemptKey, Contact

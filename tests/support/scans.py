@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
-from fencepost.runner.checkpoint.tables.claimable import Demand, Scan, ScanCursor, find_claimable
-from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
-from fencepost.runner.checkpoint.tables.set_aside import Obstacle, SetAside
+from fencepost.runner.checkpoint.tables.runs.claimable import Demand, Scan, ScanCursor, find_claimable
+from fencepost.runner.checkpoint.tables.runs.set_aside import Obstacle, SetAside
+from fencepost.runner.checkpoint.tables.webhooks.deliverable import find_deliverable
 
 
 @dataclass

@@ -28,7 +28,8 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, Prune, SetEnabled, Trigger
-from fencepost.runner.checkpoint.tables import credentials, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import credentials
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, AnyReport, Binding, CannotTell, ConfirmStopped, Finish, Forfeit

@@ -5,7 +5,7 @@ import json
 import shlex
 from random import Random
 
-from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7

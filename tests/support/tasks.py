@@ -7,8 +7,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.protocol import TaskTarget
 from tests.support.commands import HostClock
 from tests.support.fake_owner import claim

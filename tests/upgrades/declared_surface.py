@@ -98,7 +98,7 @@ def worker_settings():
     """Yield the variables that configure a worker, and the routes of its probes listener."""
     if importlib.util.find_spec("fencepost.config.worker_variables"):
         yield from (f"worker variable {name}" for name in load("config.worker_variables").OVERRIDES)
-    if importlib.util.find_spec("fencepost.process.worker_probes"):
+    if importlib.util.find_spec("fencepost.process.worker.worker_probes"):
         found = re.findall(r'Route\("(\w+)", "(/\S+)"', inspect.getsource(load("process.worker_probes")))
         yield from (f"worker route {method} {path}" for method, path in found)
 

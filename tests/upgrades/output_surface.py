@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from string import Template
 
 from fencepost import Client
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.support.processes import ENVIRON, FENCEPOST, wait_for
 from tests.upgrades.observing import fields, run_command
 from tests.upgrades.record_052dd86 import HANG, OldCluster, schedule

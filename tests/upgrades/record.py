@@ -77,13 +77,13 @@ SUITES = (
     *(f"tests/fencepost/commands/test_{name}.py" for name in ("moved_and_retimed", "retimed_chains", "retimed_dates")),
     *(f"tests/runner/management/test_{name}.py" for name in ("exclusion_edits", "found_jobs", "shifted_reports")),
     *(f"tests/runner/planning/shift/test_moved_{name}.py" for name in ("edits", "history")),
-    "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
+    "--ignore=tests/runner/checkpoint/deployment/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
 MAX_LOG_ROWS = 1_000
 MAX_LOGS_PER_TEST = 12
 ON_A_FIXED_HOST = """
-from fencepost.worker.engine import host, own_pod
+from fencepost.worker.engine.linux import host, own_pod
 
 host.machine = lambda: "fixture"
 own_pod.find_own_pod = lambda _: own_pod.WorkerPod("apps", "shop-1", "uid-1", "worker")

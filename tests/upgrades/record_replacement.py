@@ -2,7 +2,7 @@
 
 from fencepost.config.files import load_node
 from fencepost.config.voter_addresses import FILE_NAME as ADDRESSES
-from tests.processes.test_voter_invitations import Host, init, join, wait_until_all_vote
+from tests.processes.access.test_voter_invitations import Host, init, join, wait_until_all_vote
 from tests.support.processes import wait_for
 
 NEW_ADDRESS = "127.0.0.9"

@@ -10,7 +10,7 @@ import msgspec
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from tests.support.in_memory import InMemory
 
 Step = tuple[Literal["command", "restore"], bytes]

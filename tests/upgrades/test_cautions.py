@@ -5,8 +5,8 @@ from functools import cache
 
 import pytest
 
-from fencepost.runner.checkpoint.tables.nearby_runs import RunSummary
-from fencepost.runner.management.advice import caution
+from fencepost.runner.checkpoint.tables.rerun.nearby_runs import RunSummary
+from fencepost.runner.management.advice.rerun import caution
 from tests.upgrades.cautions import DIMENSIONS, combinations, evidence_of, read_decisions
 
 REWORDED = {

@@ -29,9 +29,12 @@ STATE_MACHINE = ROOT / "runner" / "checkpoint"
 GATED = set(SINCE.values())
 
 NEEDS_GATED_DATA = {
-    ("SETTLED_REPEATS", "apply/outstanding.py"): "a skip stays outstanding without `ServedPeriod.dates`",
-    ("REQUIRED_WORK", "tables/awaited.py"): "it reads outstanding work, which needs `ScheduleSpec.required`",
-    ("RESOLUTIONS", "apply/reports.py"): "it contradicts a resolution, which needs `Resolve` or `ResolveRange`",
+    (
+        "SETTLED_REPEATS",
+        "apply/outstanding/outstanding_marks.py",
+    ): "a skip stays outstanding without `ServedPeriod.dates`",
+    ("REQUIRED_WORK", "tables/dependants/awaited.py"): "it reads outstanding work, which needs `ScheduleSpec.required`",
+    ("RESOLUTIONS", "apply/runs/reports.py"): "it contradicts a resolution, which needs `Resolve` or `ResolveRange`",
 }
 """The files whose checks of a gated feature cannot change an older command's result, each with the reason."""
 

@@ -5,12 +5,13 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint import legacy_text, ops
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.events import ALL_EVENTS, fact_of
-from fencepost.runner.management.api.resources.events import list_events
+from fencepost.runner.checkpoint.tables.access.events import ALL_EVENTS, fact_of
+from fencepost.runner.management.api.access.event_routes import list_events
 from fencepost.runner.management.forms.fact_text import describe_event, evidence_lines
 from fencepost.worker.protocol import CannotTell
 from tests.support import rows

@@ -12,7 +12,8 @@ from typing import get_args
 import msgspec
 import pytest
 
-from fencepost.runner.checkpoint import legacy_text, ops
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnEvents

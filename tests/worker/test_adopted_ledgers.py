@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from fencepost.worker import adopted_ledgers
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger import copies, recovery
 from fencepost.worker.ledger.disk_thread import InlineRunner

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.engine.base import WorkRef
-from fencepost.worker.engine.command import CommandEngine
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.commands.command import CommandEngine
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host

@@ -5,8 +5,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from fencepost.worker.engine.container import Container
-from fencepost.worker.engine.pid_namespace import proof_of_end
+from fencepost.worker.engine.linux.container import Container
+from fencepost.worker.engine.linux.pid_namespace import proof_of_end
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.recovery import recheck_lost
 from fencepost.worker.ledger.row import StoreOutcome

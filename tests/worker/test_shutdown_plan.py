@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.process.host_shutdown import scope_in_container
+from fencepost.process.worker.host_shutdown import scope_in_container
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
 

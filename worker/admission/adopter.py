@@ -10,7 +10,7 @@ from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import Locator, WorkRef
-from fencepost.worker.engine.remote import lookup_query
+from fencepost.worker.engine.http.remote import lookup_query
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Adopt, Command, Denied, LedgerRow, MarkLost, RecordStop, RowState
 from fencepost.worker.outcome import Receipt

@@ -21,7 +21,7 @@ from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.owner_finder import OwnerFinder
 from fencepost.worker.admission.poll_replies import is_from_old_owner, read_answers, read_poll_reply
-from fencepost.worker.engine.address_filter import unfiltered_resolver
+from fencepost.worker.engine.http.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
     COPY_HEADER,
     MAX_BODY_BYTES,

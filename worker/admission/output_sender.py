@@ -8,7 +8,7 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.engine.base import HostEngine
-from fencepost.worker.engine.host import boot_id
+from fencepost.worker.engine.linux.host import boot_id
 from fencepost.worker.engine.output import MERGED_STDERR
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger

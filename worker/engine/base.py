@@ -6,7 +6,7 @@ from typing import Protocol, runtime_checkable
 from msgspec import Struct
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, StreamName
 from fencepost.worker.protocol.slots import KindName

@@ -14,7 +14,7 @@ from fencepost.worker.engine.base import (
     Work,
     WorkRef,
 )
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 

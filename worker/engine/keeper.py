@@ -25,15 +25,23 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from fencepost.worker.engine import host
-from fencepost.worker.engine.command_tree import CommandTree
-from fencepost.worker.engine.deadline import KillTimer
+from fencepost.worker.engine.commands.command_tree import CommandTree
+from fencepost.worker.engine.commands.deadline import KillTimer
+from fencepost.worker.engine.commands.record import (
+    MAX_JOB_BYTES,
+    MAX_MESSAGE_CHARS,
+    RECORD_BYTES,
+    STOP,
+    Job,
+    Limits,
+    Record,
+)
+from fencepost.worker.engine.commands.script_hints import script_hint
+from fencepost.worker.engine.commands.spawn import NotStarted, spawn
+from fencepost.worker.engine.linux import host
+from fencepost.worker.engine.linux.oom_kills import RecentKills, count_kills, find_counter
 from fencepost.worker.engine.masking import mask_text
-from fencepost.worker.engine.oom_kills import RecentKills, count_kills, find_counter
 from fencepost.worker.engine.output import Stream
-from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, RECORD_BYTES, STOP, Job, Limits, Record
-from fencepost.worker.engine.script_hints import script_hint
-from fencepost.worker.engine.spawn import NotStarted, spawn
 
 Spawn = Callable[[Job, int, int, Sequence[int]], int]
 

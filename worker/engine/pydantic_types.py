@@ -10,7 +10,7 @@ from pydantic import AliasChoices, AliasPath, Field, TypeAdapter, ValidationErro
 from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 
-from fencepost.worker.engine.parameter_form import READS_ANY, READS_ONLY
+from fencepost.worker.engine.python_tasks.parameter_form import READS_ANY, READS_ONLY
 
 # ruff: noqa: ANN401 - core schemas and annotations can be anything
 

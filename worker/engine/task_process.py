@@ -18,13 +18,15 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
-from fencepost.worker.engine import forks, process_lock, task_result
-from fencepost.worker.engine.open_files import flush_at_exit
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.task_exit import TaskExit
-from fencepost.worker.engine.task_hooks import call_async, call_blocking
-from fencepost.worker.engine.task_log import IN_TASK_PROCESS
-from fencepost.worker.engine.task_signals import TaskSignals
+from fencepost.worker.engine.isolation.open_files import flush_at_exit
+from fencepost.worker.engine.isolation.task_exit import TaskExit
+from fencepost.worker.engine.isolation.task_signals import TaskSignals
+from fencepost.worker.engine.linux import process_lock
+from fencepost.worker.engine.python_tasks import task_result
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking
+from fencepost.worker.engine.python_tasks.task_log import IN_TASK_PROCESS
+from fencepost.worker.engine.tracked_work import forks
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     Function,
@@ -177,7 +179,7 @@ def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
     """
     import asyncio  # noqa: PLC0415 - see above
 
-    from fencepost.worker.engine.isolated_lifespans import IsolatedLifespans  # noqa: PLC0415 - it imports asyncio
+    from fencepost.worker.engine.isolation.isolated_lifespans import IsolatedLifespans  # noqa: PLC0415 - it imports asyncio
 
     # Closing the runner waits for leftover asyncio tasks, which may ignore cancellation.
     with asyncio.Runner() if call.is_async else nullcontext() as runner:
@@ -198,7 +200,8 @@ def _call_tracked(
     loop: "asyncio.AbstractEventLoop | None",
     leave_lifespans: Callable[[], None],
 ) -> int:
-    from fencepost.worker.engine import instrumentation, reaped_children, tracking  # noqa: PLC0415 - they import asyncio
+    from fencepost.worker.engine.isolation import reaped_children  # noqa: PLC0415 - they import asyncio
+    from fencepost.worker.engine.tracked_work import instrumentation, tracking  # noqa: PLC0415 - they import asyncio
 
     instrumentation.install()
     tracker = tracking.Tracker(call.package)

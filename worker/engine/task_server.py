@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.worker.engine import keeper, task_process
-from fencepost.worker.engine.record import Job
-from fencepost.worker.engine.spawn import NotStarted, spawn
+from fencepost.worker.engine.commands.record import Job
+from fencepost.worker.engine.commands.spawn import NotStarted, spawn
 
 _BOOTSTRAP: Final = (
     "import sys; _, _, folder, *sys.path[:] = sys.argv; del sys.argv[1:];"
@@ -73,7 +73,7 @@ class _Forked(BaseException):
 def preload() -> None:
     """Import what every task needs. Raises RuntimeError if sitecustomize or a .pth file has made forking unsafe."""
     if not any(map(find_spec, _PATCHERS)):
-        import_module("fencepost.worker.engine.instrumentation")
+        import_module("fencepost.worker.engine.tracked_work.instrumentation")
         import_module("fencepost.worker.engine.tracked_process")
         with suppress(ImportError):
             import_module("anyio._backends._asyncio")

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 
 _UNKNOWN_START: Final = -1
 _STATUS_WAIT_S: Final = 1.0

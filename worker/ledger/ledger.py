@@ -29,7 +29,7 @@ from typing import Final, Self
 from msgspec.structs import replace
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine import forks
+from fencepost.worker.engine.tracked_work import forks
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger import compact
 from fencepost.worker.ledger.commit_plan import Commands, plan_commit

@@ -14,7 +14,7 @@ The *ledger* is the worker's durable record of attempts. It records a permit as 
 from dataclasses import dataclass
 from enum import Enum
 
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.protocol import Binding
 from fencepost.worker.protocol.history import HistoryMark, Witnessed, may_repeat_number
 

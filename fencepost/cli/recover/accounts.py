@@ -16,7 +16,7 @@ from fencepost.client.sync import Client
 from fencepost.cluster.errors import Unfit
 from fencepost.config.client_file import load_client
 from fencepost.errors import Failure, InputError
-from fencepost.models.cluster import CallerForm
+from fencepost.models.status.cluster import CallerForm
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from fencepost.cli.recover.run_groups import work_of
 from fencepost.cli.recover.screens import Screen
 from fencepost.cli.recover.session import Session
 from fencepost.client.formatting import printable
-from fencepost.models.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm
 
 Group = Sequence[DecisionForm]
 

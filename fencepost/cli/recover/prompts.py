@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import NamedTuple
 
-from fencepost.models.resolutions import Outcome
+from fencepost.models.outstanding.resolutions import Outcome
 
 
 class Kind(Enum):

@@ -13,7 +13,15 @@ from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
 from fencepost.client.review import RUN_MEANS, STILL_WANTED, as_sentence
 from fencepost.errors import Failure, NoResponse
-from fencepost.models.resolutions import DONE, NOT_NEEDED, PARTLY, RESOLVE, Outcome, ResolveBody, outcome_text
+from fencepost.models.outstanding.resolutions import (
+    DONE,
+    NOT_NEEDED,
+    PARTLY,
+    RESOLVE,
+    Outcome,
+    ResolveBody,
+    outcome_text,
+)
 from fencepost.models.runs import ShowForm
 
 T = TypeVar("T")

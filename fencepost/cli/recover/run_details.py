@@ -18,8 +18,8 @@ from fencepost.client.records import first_due, is_manual, is_of_job, parameter_
 from fencepost.client.review import cited_run_ids, describe_parameters
 from fencepost.conditions import health
 from fencepost.errors import Failure
-from fencepost.models.decisions import DecisionForm
-from fencepost.models.reasons import ReasonForm
+from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import AttemptInFull, ShowForm
 
 OUTPUT_LINES: Final = 8

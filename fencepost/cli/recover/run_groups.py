@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from fencepost.client.grouping import group_by
-from fencepost.models.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm
 
 MIN_GROUP: Final = 4
 """Fewer runs of a task or schedule are shown one at a time, each with its output. Fewer schedules are not merged."""

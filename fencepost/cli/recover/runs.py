@@ -6,7 +6,6 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Verbatim, Warn
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.dialog import EACH
@@ -35,6 +34,7 @@ from fencepost.cli.recover.wording import (
     describe_skip,
     describe_undo,
 )
+from fencepost.cli.text import outstanding_text
 from fencepost.client import api, review
 from fencepost.client.chain_rules import Awaited, doubted_dependants, find_awaited, find_twins, may_repeat_occurrence
 from fencepost.client.formatting import plural
@@ -51,11 +51,11 @@ from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
 from fencepost.models.common import ActionForm, BulkAction
-from fencepost.models.decisions import DecisionForm
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
-from fencepost.models.marks import OUTDATED, Mark
-from fencepost.models.resolutions import RESOLVABLE, RESOLVE, ResolveBody
-from fencepost.models.resolve_commands import format_resolve
+from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.resolutions import RESOLVABLE, RESOLVE, ResolveBody
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.rerun.marks import OUTDATED, Mark
 from fencepost.models.runs import RERUN, RerunBody, ShowForm
 from fencepost.models.wording import abbreviate
 from fencepost.runner.ids import job_id

@@ -6,7 +6,6 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
-from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Part, ShellCommand, Warn, parse_time
 from fencepost.cli.recover import questions
 from fencepost.cli.recover.prompts import Answer, Subject
@@ -15,6 +14,7 @@ from fencepost.cli.recover.run_details import describe_cited_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.undecided import list_unconfirmed
 from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, describe_undo
+from fencepost.cli.text import outstanding_text
 from fencepost.client import api
 from fencepost.client.chain_rules import doubted_dependants
 from fencepost.client.formatting import plural
@@ -23,11 +23,11 @@ from fencepost.client.records import may_have_run_despite_skip, schedule_of
 from fencepost.client.review import as_sentence, describe_awaited
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
-from fencepost.models.decisions import DecisionForm
-from fencepost.models.marks import OUTDATED
-from fencepost.models.outstanding import OutstandingForm
-from fencepost.models.resolutions import DONE, RESOLVE_RANGE, Outcome, ResolveRangeBody
-from fencepost.models.resolve_commands import format_resolve
+from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.outstanding.resolutions import DONE, RESOLVE_RANGE, Outcome, ResolveRangeBody
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.rerun.marks import OUTDATED
 from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,

@@ -16,8 +16,8 @@ from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.review import RUN_MEANS, as_sentence
 from fencepost.errors import Failure, NoResponse
-from fencepost.models.resolutions import DONE, PARTLY, RESOLVE_RANGE, ResolveRangeBody
-from fencepost.models.resolve_commands import format_resolve
+from fencepost.models.outstanding.resolutions import DONE, PARTLY, RESOLVE_RANGE, ResolveRangeBody
+from fencepost.models.outstanding.resolve_commands import format_resolve
 
 ASK_AGAIN: Final = "ask again"
 """A dependant was resolved, which changes what the upstream's question showed."""

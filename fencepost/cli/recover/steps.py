@@ -17,7 +17,7 @@ from fencepost.client.records import is_of_job
 from fencepost.client.review import as_sentence
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 
 _LISTS_DECISIONS_SINCE: Final = 12
 """The highest cluster version that such an owner supports. The cluster may be held below it."""

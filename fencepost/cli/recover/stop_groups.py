@@ -7,9 +7,8 @@ from fencepost.client.lost_hosts import attested_rows, format_row, is_proved_sto
 from fencepost.client.stop_checks import kind_of_check
 from fencepost.conditions import health
 from fencepost.models.calls import Change
-from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED, Decided
-from fencepost.models.recovery import (
+from fencepost.models.recovery.attestations import (
     ATTEST,
     ATTEST_HOST,
     ATTEST_INCARNATION,
@@ -18,6 +17,7 @@ from fencepost.models.recovery import (
     AttestIncarnationBody,
 )
 from fencepost.models.runs import UnknownForm
+from fencepost.models.status.cluster import StatusForm
 
 
 class Situation(NamedTuple):

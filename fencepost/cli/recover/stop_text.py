@@ -13,7 +13,7 @@ from fencepost.client.lost_hosts import pod_to_check, recovery_advice, runs_else
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import printed_name
 from fencepost.client.stop_checks import GROUNDS_BY_KIND, WORKER_POD, node_searches, pod_deletion, process_search
-from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, pod_checks
+from fencepost.models.recovery.recovery_advice import COMMAND, IN_PROCESS, pod_checks
 from fencepost.models.runs import AttemptInFull, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 

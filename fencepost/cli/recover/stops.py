@@ -30,8 +30,8 @@ from fencepost.client.records import printed_name
 from fencepost.conditions import health
 from fencepost.errors import Failure, NoResponse
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import UnknownForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.models.wording import abbreviate
 
 CHECK_AGAIN: Final = "check again"

@@ -16,11 +16,11 @@ from fencepost.client.formatting import plural
 from fencepost.client.records import is_of_job, printed_name, schedule_of
 from fencepost.conditions import needing_action
 from fencepost.conditions.definition import Condition
-from fencepost.models.cluster import StatusForm
-from fencepost.models.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.resolutions import RESOLVABLE
 from fencepost.models.queries import MAX_ROWS
-from fencepost.models.resolutions import RESOLVABLE
-from fencepost.models.restored import LIST_COMMAND, attest_restored_command
+from fencepost.models.recovery.restored import LIST_COMMAND, attest_restored_command
+from fencepost.models.status.cluster import StatusForm
 
 MAX_LINES: Final = 20
 _ASKED_ABOUT: Final = frozenset(

@@ -7,7 +7,7 @@ from fencepost.cli.recover.session import PROGRESS_ROWS, Session
 from fencepost.client import api
 from fencepost.client.lost_hosts import UNKNOWN_PAGE
 from fencepost.errors import Failure
-from fencepost.models.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.queries import MAX_ROWS
 from fencepost.models.runs import ShowForm, UnknownForm
 

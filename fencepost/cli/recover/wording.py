@@ -7,8 +7,8 @@ from typing import Final
 from fencepost.cli.output import Part, ShellCommand
 from fencepost.cli.recover.prompts import Answer
 from fencepost.manual import cite
-from fencepost.models.resolutions import outcome_text
-from fencepost.models.resolve_commands import format_resolve
+from fencepost.models.outstanding.resolutions import outcome_text
+from fencepost.models.outstanding.resolve_commands import format_resolve
 
 OVERRIDES: Final = cite("docs/jobs/run-work-again.md#overrides")
 ONCE_GUIDE: Final = cite("docs/jobs/once.md#a-second-run")

@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias, get_args
 
-from fencepost.client.application.task_arguments import base64_arguments, encode_arguments
+from fencepost.client.application.encoding.task_arguments import base64_arguments, encode_arguments
+from fencepost.client.application.encoding.unset_fields import with_unset_fields
+from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.task_call import TaskCall, check_current, warn_about_task
-from fencepost.client.application.unset_fields import with_unset_fields
-from fencepost.client.application.values import to_json
-from fencepost.models.resolutions import Decision
+from fencepost.models.outstanding.resolutions import Decision
 from fencepost.worker.task_policy import duration_seconds, exception_names
 
 Duration: TypeAlias = timedelta | float | str

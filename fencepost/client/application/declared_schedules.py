@@ -16,10 +16,10 @@ from fencepost.client.application.arguments import (
     with_durations,
     without_none,
 )
+from fencepost.client.application.encoding.task_arguments import base64_arguments
+from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.schedule_options import ScheduleOptions
-from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall, is_replaced
-from fencepost.client.application.values import to_json
 from fencepost.errors import InputError, InputErrors
 
 

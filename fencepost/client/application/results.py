@@ -4,10 +4,10 @@ from typing import TypeAlias
 
 from fencepost.client import bulk
 from fencepost.models.bulk import ItemResult
-from fencepost.models.decisions import DecisionForm
 from fencepost.models.definitions import Applied
 from fencepost.models.jobs import JobChanged, JobForm
-from fencepost.models.resolutions import PeriodResolved, RangeResolved, Resolved
+from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.resolutions import PeriodResolved, RangeResolved, Resolved
 from fencepost.models.runs import RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import Backfilled, ScheduleDeleted, ScheduleForm, ScheduleSwitched, Triggered
 

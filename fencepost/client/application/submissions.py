@@ -15,11 +15,11 @@ from fencepost.client.application.arguments import (
     with_durations,
     without_none,
 )
+from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.errors import OutcomeUnknown
 from fencepost.client.application.options import JobOptions, WebhookOptions
 from fencepost.client.application.retries import refusal_of
 from fencepost.client.application.task_call import TaskCall
-from fencepost.client.application.values import to_json
 from fencepost.client.messages import Steps
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.jobs import BASE64_NOT_DECODED, MAX_SUBMITTED, JobChanged, JobName, SubmissionResult

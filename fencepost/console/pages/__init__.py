@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from fencepost.console.output import download
 from fencepost.console.pages.changes import changes
 from fencepost.console.pages.cluster import cluster
 from fencepost.console.pages.decisions import decisions
@@ -16,6 +15,7 @@ from fencepost.console.pages.runs import runs
 from fencepost.console.pages.schedule import schedule
 from fencepost.console.pages.schedules import schedules
 from fencepost.console.pages.unknown import unknown
+from fencepost.console.panels.output import download
 
 PAGES: Final = (
     Page("", "now.html", now, "Now"),

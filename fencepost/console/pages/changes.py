@@ -6,9 +6,9 @@ from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.console.account import Fetched
-from fencepost.console.changes import group_changes as changes_of
 from fencepost.console.context import PageContext
 from fencepost.console.filters import resolve_schedule
+from fencepost.console.panels.changes import group_changes as changes_of
 from fencepost.models.runs import EventForm
 
 ROWS: Final = 100

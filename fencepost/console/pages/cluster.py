@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.client import api
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.console.context import PageContext
-from fencepost.console.members import voter_rows, worker_rows
+from fencepost.console.panels.members import voter_rows, worker_rows
 
 ROWS: Final = 100
 """Workers listed unless the user asks for all."""

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.endpoint_rows import REDELIVERABLE, UNUSED, endpoint_rows, future_retry, last_response
+from fencepost.console.panels.endpoint_rows import REDELIVERABLE, UNUSED, endpoint_rows, future_retry, last_response
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S
 
 ROWS: Final = 100

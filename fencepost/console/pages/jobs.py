@@ -11,9 +11,9 @@ from fencepost.client import api
 from fencepost.conditions import find_conditions
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, TIME_FILTERS, selection_filter
-from fencepost.console.jobs import search_terms
-from fencepost.console.run_chart import Chart, load_chart, problem_times
-from fencepost.console.tasks import load_tasks
+from fencepost.console.panels.jobs import search_terms
+from fencepost.console.panels.run_chart import Chart, load_chart, problem_times
+from fencepost.console.panels.tasks import load_tasks
 from fencepost.models.common import RUN_STATES
 from fencepost.models.jobs import SCHEDULED
 

@@ -13,24 +13,24 @@ from fencepost.conditions import find_conditions, find_of_type, needing_action, 
 from fencepost.conditions.definition import parts_of
 from fencepost.conditions.retrying import WORK_RETRYING
 from fencepost.console.account import Fetched
-from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
-from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.headline import findings
-from fencepost.console.members import worker_rows
-from fencepost.console.output import fetch_failure_lines
-from fencepost.console.outstanding import upstreams_first
+from fencepost.console.dialogs.run_again import upstreams_first
 from fencepost.console.pages.page import PageData
-from fencepost.console.problems import fold_conditions
-from fencepost.console.run_chart import load_chart, problem_times
-from fencepost.console.run_rows import is_interrupted, run_rows
-from fencepost.console.tasks import load_tasks
+from fencepost.console.panels.causes import Cause, count_intentional, group_by_cause, is_followed_by
+from fencepost.console.panels.changes import group_changes
+from fencepost.console.panels.headline import findings
+from fencepost.console.panels.members import worker_rows
+from fencepost.console.panels.output import fetch_failure_lines
+from fencepost.console.panels.problems import fold_conditions
+from fencepost.console.panels.run_chart import load_chart, problem_times
+from fencepost.console.panels.run_rows import is_interrupted, run_rows
+from fencepost.console.panels.tasks import load_tasks
 from fencepost.console.undecided import Undecided, load_undecided
-from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS
-from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
 from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
+from fencepost.models.status.cluster import StatusForm
 
 HOURS: Final = 12
 NEWEST_ROWS: Final = 20

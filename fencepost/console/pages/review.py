@@ -10,8 +10,8 @@ from fencepost.client import api
 from fencepost.client.review import version_of
 from fencepost.console.account import Fetched
 from fencepost.console.context import MAX_PAGES, PageContext
+from fencepost.console.dialogs.review import ANSWERS, MAX_QUESTIONS, Question, is_open, with_details
 from fencepost.console.pages.page import PageData
-from fencepost.console.review import ANSWERS, MAX_QUESTIONS, Question, is_open, with_details
 from fencepost.models.runs import ShowForm
 
 MAX_SORTED: Final = 500

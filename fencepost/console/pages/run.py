@@ -16,14 +16,14 @@ from fencepost.client.records import (
 )
 from fencepost.client.review import describe_period
 from fencepost.conditions import health
-from fencepost.console import output
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.filters import RERUNNABLE
-from fencepost.console.jobs import split_job_name
-from fencepost.console.timeline import timeline, typical_duration
-from fencepost.models.cluster import WorkersForm
+from fencepost.console.panels import output
+from fencepost.console.panels.jobs import split_job_name
+from fencepost.console.panels.timeline import timeline, typical_duration
 from fencepost.models.runs import ShowForm
+from fencepost.models.status.cluster import WorkersForm
 from fencepost.runner.ids import format_timestamp
 
 DURATION_SAMPLES: Final = 20

@@ -20,9 +20,9 @@ from fencepost.console.filters import (
     selection_filter,
     since_presets,
 )
-from fencepost.console.jobs import search_jobs
-from fencepost.console.output import fetch_failure_lines
-from fencepost.console.run_rows import run_rows
+from fencepost.console.panels.jobs import search_jobs
+from fencepost.console.panels.output import fetch_failure_lines
+from fencepost.console.panels.run_rows import run_rows
 from fencepost.models.calls import Read
 from fencepost.models.queries import RunOrRange
 from fencepost.runner.checkpoint.records import RunState

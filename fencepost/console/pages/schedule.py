@@ -7,15 +7,15 @@ from typing import Final
 from fencepost.client import api
 from fencepost.conditions import health
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.definition import edits, settings, timeout_s
-from fencepost.console.duration_trend import duration_trend
-from fencepost.console.output import fetch_failure_lines
-from fencepost.console.pauses import find_pauses, with_pauses
-from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
-from fencepost.console.triggers import describe_trigger
-from fencepost.models.cluster import StatusForm
+from fencepost.console.panels.definition import edits, settings, timeout_s
+from fencepost.console.panels.duration_trend import duration_trend
+from fencepost.console.panels.output import fetch_failure_lines
+from fencepost.console.panels.pauses import find_pauses, with_pauses
+from fencepost.console.panels.run_rows import merge_skips, run_rows, upcoming_rows
+from fencepost.console.panels.triggers import describe_trigger
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.schedules import ExplainedForm
+from fencepost.models.status.cluster import StatusForm
 
 ROWS: Final = 60
 MAX_OUTSTANDING: Final = 10

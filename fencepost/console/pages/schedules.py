@@ -6,10 +6,10 @@ from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
-from fencepost.console import fence
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.run_rows import run_rows
-from fencepost.console.triggers import describe_trigger
+from fencepost.console.panels import fence
+from fencepost.console.panels.run_rows import run_rows
+from fencepost.console.panels.triggers import describe_trigger
 from fencepost.models.schedules import ScheduleForm
 
 ROWS: Final = 100

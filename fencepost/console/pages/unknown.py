@@ -18,10 +18,10 @@ from fencepost.client.records import schedule_of
 from fencepost.conditions import health
 from fencepost.conditions.health import RESTORE_WARNING
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.timeline import timeline
-from fencepost.models.cluster import StatusForm
-from fencepost.models.recovery_advice import COMMAND, pod_checks
+from fencepost.console.panels.timeline import timeline
+from fencepost.models.recovery.recovery_advice import COMMAND, pod_checks
 from fencepost.models.runs import UnknownForm
+from fencepost.models.status.cluster import StatusForm
 
 ROWS: Final = 500
 MAX_HOSTS: Final = 10

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from fencepost.errors import Failure, InputError
-from fencepost.schedules.importing import unit_names
 from fencepost.schedules.importing.job import Source
 from fencepost.schedules.importing.limits import MAX_INPUT_BYTES, check_limit
+from fencepost.schedules.importing.systemd import unit_names
 from fencepost.text import NotText, decode_text
 
 STDIN = Path("-")

@@ -9,10 +9,11 @@ from fencepost.errors import InputError
 from fencepost.models.definitions import PoolBody
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.schedules.file_text import entry_text
-from fencepost.schedules.importing import crontab, dkron, kubernetes, pod_template, systemd
+from fencepost.schedules.importing import crontab, dkron, kubernetes, pod_template
 from fencepost.schedules.importing.documents import is_json, parse_documents
 from fencepost.schedules.importing.job import Defaults, Job, Rejected, Source
 from fencepost.schedules.importing.limits import MAX_LINES, check_limit
+from fencepost.schedules.importing.systemd import timers
 from fencepost.schedules.importing.writing import Output, render
 
 Format = Literal["crontab", "supercronic", "anacrontab", "systemd", "kubernetes", "dkron"]
@@ -52,7 +53,7 @@ def schedule_files(source: Source, source_format: Format | None, defaults: Defau
         case "crontab" | "supercronic" | "anacrontab":
             differences, jobs = crontab.HEADER, crontab.jobs(source, source_format, defaults)
         case "systemd":
-            differences, jobs = systemd.HEADER, systemd.jobs(source, defaults)
+            differences, jobs = timers.HEADER, timers.jobs(source, defaults)
         case "kubernetes":
             differences = pod_template.HEADER if defaults.pods else kubernetes.HEADER
             jobs = kubernetes.jobs(parse_documents(text), defaults)

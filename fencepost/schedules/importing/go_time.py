@@ -4,7 +4,7 @@ import re
 from typing import Any, Final
 
 from fencepost.runner.calendar import BadExpression
-from fencepost.runner.calendar.expression import parse
+from fencepost.runner.calendar.cron.expression import parse
 from fencepost.schedules.importing.job import PLACEHOLDER, Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
 

@@ -12,8 +12,10 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Refuse, ReserveKey
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
-from fencepost.runner.checkpoint.tables import events, queries, removed_jobs, used_ids
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.checkpoint.tables.insert_buffer import ResultRow
+from fencepost.runner.checkpoint.tables.jobs import removed_jobs, used_ids
 from fencepost.runner.checkpoint.tables.result_keys import idempotency_key_of, result_keys
 from fencepost.runner.checkpoint.tables.transaction import Commit, Handlers
 

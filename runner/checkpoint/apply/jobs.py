@@ -11,12 +11,13 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.models.jobs import ID_USED, SCHEDULED
-from fencepost.runner.checkpoint.apply import cancel, endpoints, prune
-from fencepost.runner.checkpoint.apply.deadlines import track_job
-from fencepost.runner.checkpoint.apply.expired import ExpiredRun
-from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS, key_time_ms, lost_result_reason
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.outstanding.deadlines import track_job
+from fencepost.runner.checkpoint.apply.recovery.freeze import FROZEN
+from fencepost.runner.checkpoint.apply.runs import cancel, prune
+from fencepost.runner.checkpoint.apply.runs.expired import ExpiredRun
+from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.webhooks import endpoints
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import (
@@ -35,21 +36,15 @@ from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.repeats import may_have_started
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import (
-    deliveries,
-    job_deadlines,
-    jobs,
-    payloads,
-    queries,
-    removed_jobs,
-    routine_events,
-    time_jumps,
-    used_ids,
-)
+from fencepost.runner.checkpoint.tables import payloads, queries
+from fencepost.runner.checkpoint.tables.access import routine_events
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.insert_buffer import JobRow
-from fencepost.runner.checkpoint.tables.jobs import Job
+from fencepost.runner.checkpoint.tables.jobs import job_deadlines, job_rows, removed_jobs, used_ids
+from fencepost.runner.checkpoint.tables.jobs.job_rows import Job
+from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
+from fencepost.runner.checkpoint.tables.webhooks import deliveries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, job_id
 from fencepost.runner.schedule_spec import At, ScheduleSpec, TriggerSpec
 from fencepost.worker.protocol import Target, TaskTarget, WebhookTarget
@@ -197,7 +192,7 @@ def find_without_storing(commit: Commit, op: SubmitJob) -> OpResult | None:
     This writes nothing. A stored result would keep a retry of the key from ever creating a job. Here the job itself
     does that until it is removed, and then its row in `removed_jobs`. A restore makes every earlier key stale anyway.
     """
-    job = jobs.by_name(commit.cache.db, op.spec.namespace, op.spec.name)
+    job = job_rows.by_name(commit.cache.db, op.spec.namespace, op.spec.name)
     if job is None or not _is_remembered_after_removal(commit, job):
         return None
     # The row in `removed_jobs` covers the keys up to the start of the job's retention, so that must be still to come.
@@ -243,7 +238,7 @@ def answer_stale_submission(commit: Commit, op: SubmitJob) -> OpResult:
 
 def _may_have_been_another_job(commit: Commit, op: SubmitJob, duplicate: OpResult) -> bool:
     """Return whether an earlier try may have been answered with another job than the one that has its ID now."""
-    job = jobs.by_name(commit.cache.db, op.spec.namespace, op.spec.name)
+    job = job_rows.by_name(commit.cache.db, op.spec.namespace, op.spec.name)
     assert job is not None, "it is the duplicate"
     first_try_ms, restored_ms = key_time_ms(op.operation.key, default_ms=commit.now_ms), commit.head.restored_ms or 0
     if duplicate.kind != "done" and first_try_ms < job.submitted_ms:
@@ -303,7 +298,7 @@ def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
     A job never moves to an earlier time: a restore takes a job that is not yet due in the backup for one that has not
     run, and would run it again.
     """
-    job = jobs.by_name(commit.cache.db, op.namespace, op.name)
+    job = job_rows.by_name(commit.cache.db, op.namespace, op.name)
     if job is None:
         return OpResult("refused", NO_SUCH_JOB)
     due_ms = op.at_ms if op.delay_ms is None else commit.now_ms + op.delay_ms
@@ -330,7 +325,7 @@ def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
 
     The cancellation is audited. A missing job is refused, as is one whose run finished in another state.
     """
-    job = jobs.by_name(commit.cache.db, op.namespace, op.name)
+    job = job_rows.by_name(commit.cache.db, op.namespace, op.name)
     if job is None:
         return OpResult("refused", NO_SUCH_JOB)
     run = commit.cache.run(job.run_id(commit.head.cluster_id))
@@ -353,7 +348,7 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
     A job without a final state never expires, even if its Unknown attempt was released.
     """
     before_ms, deleted = min(op.before_ms, commit.now_ms), 0
-    for job in jobs.maybe_expired(commit.cache.db, before_ms, max(op.limit, 0)):
+    for job in job_rows.maybe_expired(commit.cache.db, before_ms, max(op.limit, 0)):
         run, retention_ms = commit.cache.run(job.run_id(commit.head.cluster_id)), job.spec.retention_s * 1_000
         from_ms = _retained_from_ms(job, run)
         check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if from_ms is None else from_ms + retention_ms
@@ -447,7 +442,7 @@ def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
     """Return the result for a submission whose ID is in use: that job, or a conflict. None if the ID is free."""
     if spec.full_name in commit.cache.unused.names:
         return None
-    job = jobs.by_name(commit.cache.db, spec.namespace, spec.name)
+    job = job_rows.by_name(commit.cache.db, spec.namespace, spec.name)
     return None if job is None else _duplicate_result(commit, job, spec)
 
 

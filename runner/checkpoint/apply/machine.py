@@ -24,41 +24,24 @@ from msgspec.structs import asdict, astuple, replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply import (
-    admission,
-    adoption,
-    attestation,
-    backups,
-    cancel,
-    credentials,
-    deadlines,
-    drain,
-    endpoints,
-    follow_edit,
-    freeze,
-    idempotency,
-    jobs,
-    notifications,
-    pause,
-    pin_zone,
-    prune,
-    reopen,
-    reports,
-    resolve,
-    resolve_period,
-    resolve_range,
-    retry_now,
-    rewind,
-    schedules,
-    short_path,
-)
-from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, inherited_skips, materialise, redeliver
+from fencepost.runner.checkpoint.apply import idempotency, jobs, short_path
+from fencepost.runner.checkpoint.apply.access import credentials
+from fencepost.runner.checkpoint.apply.access.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.apply.alerts import notifications
+from fencepost.runner.checkpoint.apply.dependants import dependent_runs, inherited_skips
+from fencepost.runner.checkpoint.apply.deployment.retimed_skips import judge_surplus_skips
+from fencepost.runner.checkpoint.apply.once import resolve_period
 from fencepost.runner.checkpoint.apply.once.dependants import follow_settled_skips
 from fencepost.runner.checkpoint.apply.once.failures import settle_failures
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips
 from fencepost.runner.checkpoint.apply.once.unplanned import skip_replaced
-from fencepost.runner.checkpoint.apply.retimed_skips import judge_surplus_skips
-from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.apply.outstanding import deadlines, resolve, resolve_range
+from fencepost.runner.checkpoint.apply.recovery import attestation, backups, freeze, rewind
+from fencepost.runner.checkpoint.apply.rerun import backfill, follow_edit, reopen
+from fencepost.runner.checkpoint.apply.retries import retry_now
+from fencepost.runner.checkpoint.apply.runs import admission, adoption, cancel, drain, materialise, prune, reports
+from fencepost.runner.checkpoint.apply.schedules import pause, pin_zone, schedule_changes
+from fencepost.runner.checkpoint.apply.webhooks import endpoints, redeliver
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
@@ -97,10 +80,11 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     WorkStranded,
 )
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
-from fencepost.runner.checkpoint.tables import queries, schema, schema_upgrade, time_jumps
+from fencepost.runner.checkpoint.tables import queries, schema, schema_upgrade
 from fencepost.runner.checkpoint.tables.cache import Cache
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, OpenAttempts
-from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
+from fencepost.runner.checkpoint.tables.recovery import time_jumps
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, OpenAttempts
+from fencepost.runner.checkpoint.tables.runs.run_counts import RunCount, RunCounts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 
@@ -320,7 +304,7 @@ def _follow_changes(commit: Commit, result: OpResult) -> OpResult:
     judge_skips(commit)
     if commit.finished_runs:
         # In the same command, so that no failover can come between a run's result and the runs that depend on it.
-        cancelled = dependants.trigger_dependants(commit)
+        cancelled = dependent_runs.trigger_dependants(commit)
         if cancelled:  # by their overlap policy; the owner must wake the workers that have to stop them
             all_cancelled = [*result.detail.get("cancelled", ()), *cancelled]
             result = replace(result, detail={**result.detail, "cancelled": all_cancelled})
@@ -462,7 +446,7 @@ _CHANGES: Final[Handlers] = {
     **resolve_range.CHANGES,
     **retry_now.CHANGES,
     **rewind.CHANGES,
-    **schedules.CHANGES,
+    **schedule_changes.CHANGES,
     AcceptClock: _accept_clock,
 }
 """Operations that callers request; each is applied once per idempotency key."""

@@ -7,9 +7,9 @@ from typing import Any, Final, Generic, TypeVar
 from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation
-from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
-from fencepost.models.marks import Mark
+from fencepost.models.rerun.marks import Mark
 from fencepost.models.runs import CANCEL_RUN, RETRY_NOW
+from fencepost.models.status.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
 from fencepost.runner.schedule_spec import Missed
 
 B = TypeVar("B")

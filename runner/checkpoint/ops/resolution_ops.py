@@ -4,7 +4,7 @@ from datetime import date
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.models.resolutions import Decision
+from fencepost.models.outstanding.resolutions import Decision
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 
 

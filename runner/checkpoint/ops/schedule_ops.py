@@ -7,8 +7,8 @@ from msgspec import UNSET, Struct, UnsetType, field
 from fencepost.models.common import ClusterEventType, Source
 from fencepost.models.definitions import Caution
 from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT
-from fencepost.models.marks import Mark
 from fencepost.models.params import ParamValue
+from fencepost.models.rerun.marks import Mark
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
 from fencepost.runner.schedule_spec import (

@@ -390,7 +390,7 @@ def keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) ->
     """Return the attempt in the same state, with the report added to its evidence.
 
     A result from a worker that may have observed the work is stored too, so that a late success still blocks a rerun.
-    `apply.reports` also passes reports on attempts that a restore lost, with the run's last attempt from before it.
+    `apply.runs.reports` also passes reports on attempts that a restore lost, with the run's last attempt from before it.
     """
     if is_trusted(attempt, report, facts):
         attempt = with_result(attempt, report, facts.version)

@@ -10,7 +10,7 @@ The invariant of a chain, for each time T and each dependant:
    A dependant is responsible while enabled and below `max_runs`, for the times that 3 does not exclude.
 
 An edit that ends the responsibility for an unfinished upstream run records that skip itself (`dependency_edits`). Where
-3 holds a dependant back for a predecessor, the request warns (`management.api.held_back`). Do the same for any other rare
+3 holds a dependant back for a predecessor, the request warns (`management.api.dependants.held_back`). Do the same for any other rare
 edit of a chain: warn, and add a rule here only if the invariant would otherwise fail.
 
 A logged command is applied by the rules of its cluster version. "=" means as in the column to the left.
@@ -36,10 +36,10 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 |   that could not be split    |                   |                      | after a resumption     | (UNSPLIT_RANGES)  |
 
 From version 9 (CHAINED_FAILURES), `inherited_skips` takes a failure as far down the chain as a success would go.
-From version 10, 3 includes a T that a retiming has added to a period; see `tables.surplus`.
+From version 10, 3 includes a T that a retiming has added to a period; see `tables.deployment.surplus`.
 From version 11 (REPLACED_UPSTREAMS), 3 does not include a T that the replacement of the upstream has left out.
 
-`apply.new_runs.dependants` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
+`apply.dependants.dependent_runs` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
 function, with the result that they are meant to have. See docs/jobs/dependencies.md, and runner/TERMS.md.
 """
 
@@ -101,7 +101,7 @@ class Records(Struct, frozen=True, kw_only=True):
         skip: the skip that starts at its time.
         verdict: its class; None unless `needs_verdict`.
         leads_to_required: the dependant is required, or one downstream is. It is read only if there is a predecessor.
-        is_surplus: see `tables.surplus`. It is read only after a success.
+        is_surplus: see `tables.deployment.surplus`. It is read only after a success.
     """
 
     has_run: bool

@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import (

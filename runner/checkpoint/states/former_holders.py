@@ -27,7 +27,7 @@ class _AdoptedFrom(msgspec.Struct, frozen=True):
     """The JSON in `Attempt.adopted_from`.
 
     Attributes:
-        worker: the worker of the claim, from which `tables.events` derives its audit event; likewise `incarnation`.
+        worker: the worker of the claim, from which `tables.access.events` derives its audit event; likewise `incarnation`.
         holders: the last `MAX_FORMER_HOLDERS` holders before the current one, oldest first.
     """
 
@@ -73,7 +73,7 @@ def with_adopter(attempt: Attempt, adopt: Adopt) -> Attempt:
     """Return the attempt with its new holder. Its permit, and any recorded execution ID, stay as they are.
 
     The guards have checked that this is an unfinished pod or remote job with a permit, and that its row is unchanged
-    since the owner judged it an orphan. `apply.admission` denies every later permit request for an adopted attempt.
+    since the owner judged it an orphan. `apply.runs.admission` denies every later permit request for an adopted attempt.
     """
     if attempt.execution_id is None and adopt.execution_id is not None:
         # The adopter found work whose launch was never reported. The permit's time stands in for the unknown start.

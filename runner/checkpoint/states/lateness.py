@@ -1,6 +1,6 @@
 """Decides when unfinished required work is *late*. Lateness is only reported: it changes no run.
 
-The rules are in docs/reference/required-work.md. `management.api.late_search` finds the work to which they apply.
+The rules are in docs/reference/required-work.md. `management.api.outstanding.late_search` finds the work to which they apply.
 """
 
 from typing import Final

@@ -9,7 +9,7 @@ needs proof, and a missing run is none if:
 
 Backfill, rerun, `why`, apply and dependent schedules all decide by this module. See docs/jobs/run-work-again.md.
 
-`tables.coverage` reads the evidence. A backfill is classified in the command that stores its runs, so a second request
+`tables.schedules.coverage` reads the evidence. A backfill is classified in the command that stores its runs, so a second request
 finds those runs. Only `reproduced` and `shifted` need the calendar, and the leading voter computes them beforehand.
 The backfill is refused if the definition has changed since, or if it names a time that planning has yet to reach.
 
@@ -30,7 +30,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
-from fencepost.models.resolutions import RESOLVED_DONE, RESOLVED_NOT_NEEDED
+from fencepost.models.outstanding.resolutions import RESOLVED_DONE, RESOLVED_NOT_NEEDED
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
@@ -93,7 +93,7 @@ class Evidence(Struct, frozen=True):
         may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
             lost run then had another schedule ID or time, and so another idempotency key.
         has_predecessor: the time precedes the creation or revival of a dependant whose target another schedule had.
-        is_surplus: a retiming added it to a period that has had its runs; see `tables.surplus`.
+        is_surplus: a retiming added it to a period that has had its runs; see `tables.deployment.surplus`.
         once_decides: a run at another time of its period would hold that under `once`, and so block a backfill.
         once_guards_surplus: that is also true of the runs for whose sake it is surplus.
     """
@@ -239,7 +239,7 @@ def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_
     """Return whether a backfill with these options runs an occurrence, by the rules of a cluster version.
 
     From cluster version 5, `force` is not enough for work that is known to be running or to have succeeded.
-    `apply.new_runs.backfill` checks that afterwards, except for webhooks.
+    `apply.rerun.backfill` checks that afterwards, except for webhooks.
     """
     if verdict.forbidden:
         # The one exception: the upstream run is not Succeeded, but its work reported success.
@@ -285,7 +285,7 @@ def predates_restore(head: Head, run: Run) -> bool:
     """Return whether a run finished before the latest restore, so that a later rerun of it may have been lost.
 
     This is the rule of cluster versions 2 to 4. It compares times, which a rewind invalidates, so later versions use
-    `tables.coverage.is_from_backup`, which falls back on this only if the restore's revision is not recorded.
+    `tables.schedules.coverage.is_from_backup`, which falls back on this only if the restore's revision is not recorded.
     """
     return run.ended_ms is not None and _is_before_restore(head, run.ended_ms)
 

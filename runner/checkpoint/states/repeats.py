@@ -15,7 +15,7 @@ that a cut-off attempt gets when it is reported. One that was reported before cl
 retry by policy, as does a notification's.
 
 A run's state is derived from these answers, so they read only what is fixed once an attempt has finished. Evidence that
-can still change, such as a late report, withdraws a retry instead (`apply.recheck`).
+can still change, such as a late report, withdraws a retry instead (`apply.rerun.recheck`).
 
 Not every request for a retry says that nothing was done:
 

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.models.resolutions import DONE
+from fencepost.models.outstanding.resolutions import DONE
 from fencepost.runner.checkpoint.records import Attempt, Resolution, Run, SkipRange
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, Command, Facts, Resume

@@ -3,8 +3,8 @@
 Every voter computes the delay and must store the same time. The arithmetic therefore uses only integers, and jitter
 comes from a hash instead of a random generator.
 
-`apply.write_run` adds the delay to cluster time when a run returns to Pending, and claims are denied until then, unless
-a webhook's endpoint recovers first or an operator ends the wait (`apply.retry_now`). A wrong delay can therefore mistime
+`apply.runs.write_run` adds the delay to cluster time when a run returns to Pending, and claims are denied until then, unless
+a webhook's endpoint recovers first or an operator ends the wait (`apply.retries.retry_now`). A wrong delay can therefore mistime
 an attempt, but cannot add one.
 
 An attempt counts as *launched* once it has its permit, unless its worker proves that the work never started.

@@ -3,7 +3,7 @@
 A command never sets a run's state. It changes the run's history, from which `run_status.derive_status` derives the
 state, so a run cannot claim more than its attempts show. `MOVES` lists the commands that each state allows.
 
-Callers pass all of a run's stored attempts, and store the result in the same command (`apply.write_run`). `Start` and
+Callers pass all of a run's stored attempts, and store the result in the same command (`apply.runs.write_run`). `Start` and
 `Settle` trust their attempt: `states.attempt` has checked the claim or the evidence. A claim needs a Pending run, so
 only the last attempt can be unfinished.
 
@@ -307,7 +307,7 @@ def _expire_if_too_late(history: RunHistory, previous_state: RunState, now_ms: i
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
     """Return the history reset for a rerun: not cancelled or given up, with a new deadline and all its retries.
 
-    The earlier attempts stay, so that a late report on one can still withdraw the rerun (`apply.recheck`).
+    The earlier attempts stay, so that a late report on one can still withdraw the rerun (`apply.rerun.recheck`).
     """
     # New attempts are numbered above this. It never decreases, because an earlier rerun or backfill may have skipped
     # the numbers of attempts that a restore lost or retention deleted.
@@ -324,7 +324,7 @@ def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
 def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
     """Make a run that is unfinished in a backup Unknown, because it may have launched since.
 
-    A cancelled run stays Cancelling, and a delivery continues. `apply.restore` does this before any voter opens the
+    A cancelled run stays Cancelling, and a delivery continues. `apply.recovery.restore` does this before any voter opens the
     tables, so no claim can come first.
 
     A released run does not get here. It is already Unknown or Cancelling, and no report can finish an attempt of an

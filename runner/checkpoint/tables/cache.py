@@ -22,22 +22,18 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
-from fencepost.runner.checkpoint.tables import (
-    events,
-    job_deadlines,
-    jobs,
-    outstanding,
-    queries,
-    routine_events,
-    slot_queue,
-)
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables import rows as writing
+from fencepost.runner.checkpoint.tables.access import events, routine_events
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.cache_contents import CachedRows, Changes
 from fencepost.runner.checkpoint.tables.insert_buffer import InsertBuffer, JobRow, ResultRow, Unused, look_up
-from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
-from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCounts
-from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
+from fencepost.runner.checkpoint.tables.jobs import job_deadlines, job_rows
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
+from fencepost.runner.checkpoint.tables.runs import slot_queue
+from fencepost.runner.checkpoint.tables.runs.open_attempts import OpenAttempts
+from fencepost.runner.checkpoint.tables.runs.run_counts import COUNTED, RunCounts
+from fencepost.runner.checkpoint.tables.runs.slot_queue import QueueCounts
 from fencepost.runner.ids import is_job
 
 MAX_CACHED: Final = 20_000
@@ -277,7 +273,7 @@ class Cache:
     def job_usage(self, namespace: str) -> tuple[int, int]:
         """Return the number and bytes of a namespace's retained jobs."""
         if namespace not in self._cached.job_usage:
-            self._cached.job_usage[namespace] = jobs.usage(self.db, namespace)
+            self._cached.job_usage[namespace] = job_rows.usage(self.db, namespace)
         return self._cached.job_usage[namespace]
 
     # Writes. Counters are loaded before the change, so that it is not counted twice.
@@ -347,7 +343,7 @@ class Cache:
         if run.is_delivery:
             self._update_in_flight(before, run)
         if before.outstanding_revision is not None or run.outstanding_revision is not None:
-            outstanding.update(self.db, run, is_by_default=self._is_job_required_by_default(run))
+            outstanding_rows.update(self.db, run, is_by_default=self._is_job_required_by_default(run))
         if run.ended_ms is not None and before.ended_ms is None and self._is_required_job(run):
             job_deadlines.remove(self._db, run.schedule_id)
         if run.run_id not in self._changes.new_runs:
@@ -398,7 +394,7 @@ class Cache:
 
     def delete_job(self, schedule_id: str) -> None:
         """Flush, then delete and evict a job that has no run, and refund its quota."""
-        jobs.delete(self.tables(), schedule_id)
+        job_rows.delete(self.tables(), schedule_id)
         self._cached.job_usage.clear()
         self._cached.evict_schedule(schedule_id)
 
@@ -424,7 +420,7 @@ class Cache:
         if is_extended and skip.outstanding_revision is not None:
             extended = queries.skip_at(self.db, skip.schedule_id, first_ms)
             assert extended is not None, "it was updated a moment ago"
-            outstanding.update(self.db, extended)
+            outstanding_rows.update(self.db, extended)
         return is_extended
 
     def put_skip_marks(self, skip: SkipRange) -> None:
@@ -440,13 +436,13 @@ class Cache:
         if with_event:
             db.execute(_DELETE_EVENT, (skip.line_revision, skip.line_ordinal))
         if skip.outstanding_revision is not None:
-            outstanding.remove(db, skip)
+            outstanding_rows.remove(db, skip)
         self.dropped_skips.setdefault((skip.schedule_id, skip.first_ms), skip)
 
     def _update_outstanding(self, record: Run | SkipRange) -> None:
         """Bring the lookup table in step with a record's mark. Work that was never outstanding costs no statement."""
         if record.outstanding_revision is not None:
-            outstanding.update(self.db, record, is_by_default=self._is_job_required_by_default(record))
+            outstanding_rows.update(self.db, record, is_by_default=self._is_job_required_by_default(record))
 
     def count_for_metrics(self, schedule_id: str, state: RunState, by: int = 1) -> None:
         """Add `by` to a schedule's metric for `state`. One-off jobs and states outside `COUNTED` are ignored."""

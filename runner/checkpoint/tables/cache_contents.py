@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Event, Head, Pool, Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.tables import routine_events
-from fencepost.runner.checkpoint.tables.run_counts import RunCount
-from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
+from fencepost.runner.checkpoint.tables.access import routine_events
+from fencepost.runner.checkpoint.tables.runs.run_counts import RunCount
+from fencepost.runner.checkpoint.tables.runs.slot_queue import QueueCounts
 
 _PENDING: Final = RunState.PENDING
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.batch_writes import TableWriter, execute_for_rows
-from fencepost.runner.checkpoint.tables.jobs import JobCharge, charge_quota
+from fencepost.runner.checkpoint.tables.jobs.job_rows import JobCharge, charge_quota
 from fencepost.runner.checkpoint.tables.result_keys import result_keys
 from fencepost.runner.checkpoint.tables.schema import LISTENS_OF_JOB
 from fencepost.runner.schedule_spec import FullName

@@ -14,12 +14,13 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Event, Head, Pool, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
+from fencepost.runner.checkpoint.tables.access.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
+from fencepost.runner.checkpoint.tables.access.routine_events import OF_RUN, run_key
 from fencepost.runner.checkpoint.tables.change_events import CHANGES, LATER_CHANGES
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
-from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.payloads import decode_target, target_sql
+from fencepost.runner.checkpoint.tables.recovery.time_jumps import BEFORE_NOW
 from fencepost.runner.checkpoint.tables.result_keys import result_keys
-from fencepost.runner.checkpoint.tables.routine_events import OF_RUN, run_key
 from fencepost.runner.checkpoint.tables.rows import (
     ATTEMPT_COLUMNS,
     ENDPOINT_COLUMNS,
@@ -44,7 +45,6 @@ from fencepost.runner.checkpoint.tables.schema import (
     SENDING,
     WATCHES_CLUSTER,
 )
-from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 

@@ -9,17 +9,17 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, SkipRange
-from fencepost.runner.checkpoint.tables import routine_events
+from fencepost.runner.checkpoint.tables.access import routine_events
+from fencepost.runner.checkpoint.tables.access.events import encode_fact
 from fencepost.runner.checkpoint.tables.cache import Cache
-from fencepost.runner.checkpoint.tables.events import encode_fact
-from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
-from fencepost.runner.checkpoint.tables.run_counts import RunCounts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import OpenAttempts
+from fencepost.runner.checkpoint.tables.runs.run_counts import RunCounts
 from fencepost.runner.local_dates import Dates
 
 MAX_DISPLACED: Final = 1_200

@@ -1,4 +1,4 @@
-"""Gives each offered command its mark; see `checkpoint.apply.marks`.
+"""Gives each offered command its mark; see `checkpoint.apply.rerun.marks`.
 
 Take the mark in the same read as the advice. A later one would vouch for changes that the advice has not examined.
 """
@@ -6,9 +6,9 @@ Take the mark in the same read as the advice. A later one would vouch for change
 from msgspec import UNSET, UnsetType
 
 from fencepost.models.common import ActionForm
-from fencepost.models.marks import Mark
+from fencepost.models.rerun.marks import Mark
 from fencepost.runner.calendar.timestamps import parse_utc_ms
-from fencepost.runner.checkpoint.apply.marks import mark_of_run, mark_of_span
+from fencepost.runner.checkpoint.apply.rerun.marks import mark_of_run, mark_of_span
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 

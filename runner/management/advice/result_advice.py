@@ -13,12 +13,12 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
-from fencepost.runner.management.advice.repeat_evidence import backfill_action, needs_single_rerun
-from fencepost.runner.management.advice.rerun_advice import rerun_action
-from fencepost.runner.management.advice.retry_now import remaining_obstacle
-from fencepost.runner.management.advice.second_run_warning import enable_warnings
-from fencepost.runner.management.advice.trigger_replacement import describe_replacement
-from fencepost.runner.management.advice.trigger_warning import trigger_warnings
+from fencepost.runner.management.advice.once.trigger_replacement import describe_replacement
+from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action, needs_single_rerun
+from fencepost.runner.management.advice.rerun.rerun_advice import rerun_action
+from fencepost.runner.management.advice.rerun.retry_now import remaining_obstacle
+from fencepost.runner.management.advice.rerun.second_run_warning import enable_warnings
+from fencepost.runner.management.advice.rerun.trigger_warning import trigger_warnings
 
 Fields: TypeAlias = Mapping[str, Any]
 

@@ -14,13 +14,17 @@ from fencepost.runner.checkpoint.ops import Op, job_ops, management_ops, schedul
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.advice.rerun.second_run_warning import describe_repeat_by_catch_up
 from fencepost.runner.management.advice.result_advice import ADVISERS
-from fencepost.runner.management.advice.second_run_warning import describe_repeat_by_catch_up
+from fencepost.runner.management.api.access.permissions import (
+    protect_global_rules,
+    require_access,
+    require_visible_runs,
+)
 from fencepost.runner.management.api.parameters import body_without_query
-from fencepost.runner.management.api.permissions import protect_global_rules, require_access, require_visible_runs
 from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.recovery.cluster_routes import require_known_worker
 from fencepost.runner.management.api.request_kinds import Change
-from fencepost.runner.management.api.resources.cluster import require_known_worker
 from fencepost.runner.management.api.router import Precondition, Router
 from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.management.deployment.checks.copies import check_enabled_copies

@@ -2,9 +2,9 @@
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.queries import FilterQuery
-from fencepost.runner.checkpoint.tables.selection import Selection
+from fencepost.runner.checkpoint.tables.runs.selection import Selection
+from fencepost.runner.management.api.access.permissions import may_access
 from fencepost.runner.management.api.parameters import time_ms
-from fencepost.runner.management.api.permissions import may_access
 
 
 def selection_of(query: FilterQuery, principal: Principal) -> Selection:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final, Generic, TypeVar
 
-from fencepost.runner.checkpoint.tables.selection import Selection
+from fencepost.runner.checkpoint.tables.runs.selection import Selection
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.request_kinds import Page
 

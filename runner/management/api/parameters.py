@@ -11,15 +11,15 @@ import msgspec
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import NAME_CONSTRAINT, NAME_FORM, ScheduleName
-from fencepost.models.marks import is_mark
 from fencepost.models.queries import TIME, NoQuery
-from fencepost.models.recovery import AttestBody, AttestHostBody, AttestIncarnationBody
-from fencepost.models.restored import AttestRestoredBody
+from fencepost.models.recovery.attestations import AttestBody, AttestHostBody, AttestIncarnationBody
+from fencepost.models.recovery.restored import AttestRestoredBody
+from fencepost.models.rerun.marks import is_mark
 from fencepost.models.runs import RerunBody
 from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.tables.cursors import InvalidCursor
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.permissions import require_access
+from fencepost.runner.management.api.access.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 DECODING_ERRORS: Final = (msgspec.MsgspecError, RecursionError, UnicodeDecodeError)

@@ -13,8 +13,8 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Head
-from fencepost.runner.management.api.batch_budget import BatchBudget
-from fencepost.runner.management.api.refusal_reports import RefusalReports
+from fencepost.runner.management.api.bulk.batch_budget import BatchBudget
+from fencepost.runner.management.api.deployment.refusal_reports import RefusalReports
 from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.ports import Node

@@ -12,8 +12,8 @@ from fencepost.cluster.http.problem import CONTENT_TYPE, Certainty, Problem
 from fencepost.cluster.ports import Status
 from fencepost.log import get_logger
 from fencepost.models.common import LOST_RESULT_CODES
+from fencepost.runner.checkpoint.apply.access.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.apply.idempotency import STORED_PROBLEM
-from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.refusal_text import explain_refusal, with_text_fields

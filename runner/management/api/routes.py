@@ -16,49 +16,41 @@ from fencepost.cluster.http.routing import RouteTable
 from fencepost.models.min_version import MIN_VERSION_PARAMETER
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.management.api import declared, probes, rewind
-from fencepost.runner.management.api.backup import get_backup
+from fencepost.runner.management.api import declared
+from fencepost.runner.management.api.access import credential_routes, event_routes
+from fencepost.runner.management.api.access.permissions import LOCAL
+from fencepost.runner.management.api.bulk import bulk_routes
+from fencepost.runner.management.api.jobs import job_batch_routes, job_routes, task_routes
+from fencepost.runner.management.api.outstanding import decision_routes, resolution_routes, unfinished_routes
 from fencepost.runner.management.api.parameters import bad_request
-from fencepost.runner.management.api.permissions import LOCAL
-from fencepost.runner.management.api.resources import (
-    bulk,
-    cluster,
-    credentials,
-    decisions,
-    events,
-    job_batches,
-    jobs,
-    occurrences,
-    recovery,
-    resolutions,
-    runs,
-    schedules,
-    tasks,
-    unfinished,
-    webhooks,
-)
+from fencepost.runner.management.api.recovery import cluster_routes, recovery_routes, rewind
+from fencepost.runner.management.api.recovery.backup import get_backup
 from fencepost.runner.management.api.retired import unless_retired
 from fencepost.runner.management.api.router import Endpoint
+from fencepost.runner.management.api.runs import run_routes
+from fencepost.runner.management.api.schedules import occurrence_routes, schedule_routes
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.api.status import probes
+from fencepost.runner.management.api.webhooks import webhook_routes
 
 _RESOURCES: Final = (
-    bulk,
-    cluster,
-    credentials,
-    decisions,
+    bulk_routes,
+    cluster_routes,
+    credential_routes,
+    decision_routes,
     declared,
-    events,
-    job_batches,
-    jobs,
-    occurrences,
-    recovery,
-    resolutions,
+    event_routes,
+    job_batch_routes,
+    job_routes,
+    occurrence_routes,
+    recovery_routes,
+    resolution_routes,
     rewind,
-    runs,
-    schedules,
-    tasks,
-    unfinished,
-    webhooks,
+    run_routes,
+    schedule_routes,
+    task_routes,
+    unfinished_routes,
+    webhook_routes,
 )
 ENDPOINTS: Final = tuple(endpoint for resource in _RESOURCES for endpoint in resource.router.endpoints)
 MAX_PARAMETERS: Final = 16

@@ -23,40 +23,40 @@ from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
 from fencepost.log import get_logger
-from fencepost.models.consoles import ConsoleForm
 from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.models.queries import ApplyQuery
+from fencepost.models.status.consoles import ConsoleForm
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
+from fencepost.runner.management.advice.outstanding.stopped_work import NOTED_OPS, notes_on
 from fencepost.runner.management.advice.result_advice import ADVISERS
-from fencepost.runner.management.advice.stopped_work import NOTED_OPS, notes_on
-from fencepost.runner.management.api.batch_budget import BatchBudget
-from fencepost.runner.management.api.distant_jobs import distance_problem
-from fencepost.runner.management.api.found_jobs import find_job
+from fencepost.runner.management.api.access.permissions import LOCAL
+from fencepost.runner.management.api.bulk.batch_budget import BatchBudget
+from fencepost.runner.management.api.deployment.namespace_locks import NamespaceLocks
+from fencepost.runner.management.api.deployment.partial_apply import reject_partial_apply
+from fencepost.runner.management.api.deployment.refusal_reports import RefusalReports
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
     operation_of,
     reject_future_key,
     reject_lost_key,
 )
-from fencepost.runner.management.api.late_in_freeze import FreezeDeadlines
-from fencepost.runner.management.api.measurements import FailureCache
-from fencepost.runner.management.api.namespace_locks import NamespaceLocks
+from fencepost.runner.management.api.jobs.distant_jobs import distance_problem
+from fencepost.runner.management.api.jobs.found_jobs import find_job
+from fencepost.runner.management.api.outstanding.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.api.parameters import decode_query, resolve_relative_times
-from fencepost.runner.management.api.partial_apply import reject_partial_apply
-from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import JoinConfig, Member, Owner
 from fencepost.runner.management.api.reader import Reader
-from fencepost.runner.management.api.refusal_reports import RefusalReports
 from fencepost.runner.management.api.replies import (
     RELAYED,
     STALE,
@@ -75,6 +75,7 @@ from fencepost.runner.management.api.request_kinds import (
     ReadContext,
 )
 from fencepost.runner.management.api.router import Endpoint
+from fencepost.runner.management.api.status.measurements import FailureCache
 from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.api.stored_results import (
     DEPENDS_ON_CALLER,
@@ -441,7 +442,7 @@ class Management:
     async def _finds_job(self, op: Op) -> bool:
         if type(op) is not SubmitJob:
             return False
-        return await self.node.read(lambda db: jobs.by_name(db, op.spec.namespace, op.spec.name) is not None)
+        return await self.node.read(lambda db: job_rows.by_name(db, op.spec.namespace, op.spec.name) is not None)
 
     def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
         """Return a submission with the default of `required` and its namespace's quota."""

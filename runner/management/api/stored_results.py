@@ -10,8 +10,8 @@ A result from before cluster version 10 names no caller. It is withheld only whe
 from typing import Final
 
 from fencepost.cluster.http.auth import INVITED, Principal
+from fencepost.runner.checkpoint.apply.access.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.apply.idempotency import STORED_PROBLEM
-from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.credential_ops import JoinCredential
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp

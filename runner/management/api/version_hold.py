@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Status
 from fencepost.manual import cite, kubernetes
-from fencepost.models.version_hold import RELEASE_HOLD, describe_holders
+from fencepost.models.status.version_hold import RELEASE_HOLD, describe_holders
 from fencepost.runner.management.api.ports import Voter
 
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from itertools import combinations
 from typing import Final
 
-from fencepost.runner.calendar.dates import month_kind_index, month_lengths
-from fencepost.runner.calendar.expression import Expression, parse
+from fencepost.runner.calendar.cron.dates import month_kind_index, month_lengths
+from fencepost.runner.calendar.cron.expression import Expression, parse
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.schedule_spec import (
     After,

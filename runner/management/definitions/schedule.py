@@ -7,9 +7,9 @@ from typing import Final
 import msgspec
 
 from fencepost.models.common import NAME_FORM
-from fencepost.models.conditions import is_calendar_ending
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.models.once import Once
+from fencepost.models.status.conditions import is_calendar_ending
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.ids import NAME, format_timestamp

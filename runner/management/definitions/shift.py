@@ -8,9 +8,9 @@ from msgspec import UNSET, UnsetType
 
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.shift import Shift
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.exclusions import WeeklyWindow, parse_exclusion
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, ScheduleSpec, TriggerSpec

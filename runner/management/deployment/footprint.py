@@ -9,7 +9,8 @@ from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
 from fencepost.runner.checkpoint.apply.deployment.pruning import identity_of, work_identity_of
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars

@@ -13,8 +13,9 @@ from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.apply.deployment.inventory import Inventory, new_definitions, read_named
 from fencepost.runner.checkpoint.apply.deployment.moved_work import possible_originals
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
-from fencepost.runner.checkpoint.tables import schedule_lists, schedule_sources
-from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.deployment import schedule_sources
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.slices import NameScan
 from fencepost.runner.schedule_spec import ScheduleSpec
 

@@ -6,13 +6,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.definitions import PreviewForm
-from fencepost.runner.checkpoint.apply.endpoints import UNKNOWN_ENDPOINT
-from fencepost.runner.checkpoint.apply.schedules import UNKNOWN_POOL, ApplyPlan, check_apply
+from fencepost.runner.checkpoint.apply.schedules.schedule_changes import UNKNOWN_POOL, ApplyPlan, check_apply
+from fencepost.runner.checkpoint.apply.webhooks.endpoints import UNKNOWN_ENDPOINT
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.stopped_work import notes_on_removal
+from fencepost.runner.management.advice.outstanding.stopped_work import notes_on_removal
 from fencepost.runner.management.deployment.report import Report
 from fencepost.runner.management.deployment.wording import describe_cautions
 from fencepost.runner.management.forms.fact_text import describe_keys

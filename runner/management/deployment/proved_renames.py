@@ -5,8 +5,9 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
 from fencepost.runner.checkpoint.apply.deployment.renames import would_never_run
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.tables import once_ids, schedule_lists
-from fencepost.runner.checkpoint.tables.schedule_sources import group_of
+from fencepost.runner.checkpoint.tables.deployment.schedule_sources import group_of
+from fencepost.runner.checkpoint.tables.once import once_ids
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 

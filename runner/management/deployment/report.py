@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, Served, Withdrawal
-from fencepost.runner.management.advice.stopped_work import MAX_NOTES
+from fencepost.runner.management.advice.outstanding.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, Level
 from fencepost.runner.management.deployment.required_defaults import describe_new_defaults

@@ -13,7 +13,8 @@ from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream, with_current_upstreams
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 

@@ -12,17 +12,17 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression
+from fencepost.runner.checkpoint.apply.access.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
-from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
-from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.tables import schedule_lists
-from fencepost.runner.checkpoint.tables.schedule_lists import Summary
-from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup, first_schedules
+from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup, first_schedules
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.slices import LONG, SLICE_ROWS, Pause, Sliced, batches
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
@@ -31,10 +31,6 @@ from fencepost.runner.management.deployment.checks import (
     exclusion_edits,
     moved_runs,
     omissions,
-    once_edits,
-    once_frequency,
-    once_omissions,
-    once_repeats,
     other_namespaces,
     past_times,
     predecessors,
@@ -48,6 +44,12 @@ from fencepost.runner.management.deployment.checks import (
     times,
     unserved_dependants,
     upstreams,
+)
+from fencepost.runner.management.deployment.checks.once import (
+    once_edits,
+    once_frequency,
+    once_omissions,
+    once_repeats,
     withdrawals,
 )
 from fencepost.runner.management.deployment.checks.retiming import (

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from fencepost.models.schedules import BlockedForm, ExplainedForm
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.zones import zone
-from fencepost.runner.checkpoint.apply.freeze import Freeze
+from fencepost.runner.checkpoint.apply.recovery.freeze import Freeze
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, UNRESOLVED
 from fencepost.runner.ids import format_timestamp

@@ -4,9 +4,10 @@ import sqlite3
 from collections.abc import Iterable
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.credentials import CredentialForm
+from fencepost.models.access.credentials import CredentialForm
 from fencepost.runner.checkpoint.credential_record import Credential, InvitationState
-from fencepost.runner.checkpoint.tables import credentials, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import credentials
 from fencepost.runner.ids import format_timestamp
 
 

@@ -9,9 +9,9 @@ from contextlib import suppress
 from fencepost.runner.calendar import BadExpression, Occurrence, next_run
 from fencepost.runner.calendar.timing import MAX_SKIPS
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.planning import moves
-from fencepost.runner.planning.moves import Placed
-from fencepost.runner.planning.pauses import is_paused
+from fencepost.runner.planning.shift import moves
+from fencepost.runner.planning.shift.moves import Placed
+from fencepost.runner.planning.shift.pauses import is_paused
 from fencepost.runner.schedule_spec import After, Manual
 
 

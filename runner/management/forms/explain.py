@@ -8,11 +8,11 @@ from msgspec import UNSET
 
 from fencepost.manual import cite
 from fencepost.models.facts import Fact
-from fencepost.models.interruptions import describe_interruption, reported_stop_cause
-from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
+from fencepost.models.recovery.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
+from fencepost.models.status.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.wording import ISOLATE
-from fencepost.runner.checkpoint.apply.freeze import Freeze
+from fencepost.runner.checkpoint.apply.recovery.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import is_attestable, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, PROCESS_EXITED, PROVED_STOPPED

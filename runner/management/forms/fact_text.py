@@ -7,11 +7,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.records import Attempt, Event
 from fencepost.runner.checkpoint.states.attempt_commands import PROCESS_EXITED
 from fencepost.runner.checkpoint.states.evidence import decode_report, is_structured, reports_of
-from fencepost.runner.checkpoint.tables.events import fact_of
+from fencepost.runner.checkpoint.tables.access.events import fact_of
 from fencepost.runner.checkpoint.text_template import fill
 from fencepost.runner.management.forms.param_text import describe_values
 from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK

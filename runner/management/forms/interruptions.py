@@ -3,13 +3,13 @@
 import sqlite3
 from typing import Final
 
-from fencepost.models.interruptions import LOST, reported_stop_cause
+from fencepost.models.status.interruptions import LOST, reported_stop_cause
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.events import fact_of
+from fencepost.runner.checkpoint.tables.access.events import fact_of
 
 _MAX_EVENTS: Final = 20
 """Only late reports and resolutions follow the event that finished a run."""

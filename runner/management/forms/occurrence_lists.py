@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.due_times import past_until_ms, without_skips
 from fencepost.runner.management.forms.shifted_occurrences import explain_placement
-from fencepost.runner.planning import moves
+from fencepost.runner.planning.shift import moves
 from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, ServedPeriod, max_lateness_ms
 
 MAX_COUNTED: Final = 2_000

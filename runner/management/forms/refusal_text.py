@@ -7,11 +7,11 @@ import msgspec
 
 from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES, retry_now_command
 from fencepost.models.facts import Fact
-from fencepost.models.marks import OUTDATED
-from fencepost.models.resolve_commands import format_resolve
-from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.rerun.marks import OUTDATED
+from fencepost.runner.checkpoint.apply.dependants.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
+from fencepost.runner.checkpoint.legacy import legacy_text
 from fencepost.runner.checkpoint.limits import MAX_CHAIN, MAX_WAITING
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.deployment_text import explain_deployment_refusal

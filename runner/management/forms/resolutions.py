@@ -2,7 +2,7 @@
 
 from msgspec import UNSET, UnsetType
 
-from fencepost.models.resolutions import ResolutionForm
+from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.ids import format_timestamp

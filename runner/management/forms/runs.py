@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from fencepost.models.common import RunStateName
 from fencepost.models.definitions import RetryBody
+from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.models.periods import RunPeriodForm
-from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.runs import (
     AttemptForm,
     AttemptInFull,
@@ -23,7 +23,7 @@ from fencepost.models.runs import (
     UnknownForm,
     WaitingForm,
 )
-from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
+from fencepost.runner.checkpoint.apply.runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states.attempt import is_attestable
 from fencepost.runner.checkpoint.states.completion import may_be_complete

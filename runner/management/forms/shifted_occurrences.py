@@ -10,7 +10,7 @@ from fencepost.runner.calendar import Timing
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.shifting import is_excluded, moved_ms
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.planning.moves import Placed
+from fencepost.runner.planning.shift.moves import Placed
 
 SKIP_REASONS: Final = {
     NO_BUSINESS_DAY: f"`shift` found no business day within {MAX_MOVE_DAYS} days",

@@ -9,10 +9,10 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm, Launch
+from fencepost.models.outstanding.resolutions import UNRECORDED
 from fencepost.models.periods import RunPeriodForm
-from fencepost.models.resolutions import UNRECORDED
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
-from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
+from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import (
     BEFORE_CREATION,

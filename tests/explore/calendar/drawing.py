@@ -5,10 +5,10 @@ from datetime import UTC, datetime, timedelta
 from itertools import takewhile
 from zoneinfo import ZoneInfo
 
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import FireTime, cron_fire_times
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.errors import BadExpression
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import FireTime, cron_fire_times
 from tests.explore.calendar.oracle import CronMatcher, OracleOccurrence, planned
 
 SINCE, UNTIL = datetime(1990, 1, 1, tzinfo=UTC), datetime(2041, 1, 1, tzinfo=UTC)

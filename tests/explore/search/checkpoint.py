@@ -13,9 +13,9 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.admission.listing import Listing, read_listing
 from fencepost.runner.admission.offers import _read_offers
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply import write_run
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.runs import write_run
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import Note, Operation, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.admission.reports import PendingReport, command_for_answer, pending_reports, poll_entry
 from fencepost.worker.engine.base import Liveness, WorkRef
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.ledger import compact, recovery
 from fencepost.worker.ledger.commit_plan import plan_commit
 from fencepost.worker.ledger.lineage import Host

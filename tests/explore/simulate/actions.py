@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from tests.explore.simulate.adoption.plans import APPLY
 from tests.explore.simulate.faults import Faults
 from tests.explore.simulate.guests import Guests
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.explore.simulate.operators import Operators
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.tenants import NEIGHBOUR
@@ -23,7 +23,7 @@ class ActionRunner:
 
     def __init__(self, world: "World") -> None:
         self._world = world
-        self._desk = world.network.hosts["desk"].life = Incarnation("desk")
+        self._desk = world.network.hosts["desk"].lifetime = Lifetime("desk")
         self.faults, self.operators = faults, operators = Faults(world), Operators(world, self._desk)
         self.neighbours = Operators(world, self._desk, NEIGHBOUR)
         self.client_tasks: list[asyncio.Task[Any]] = []

@@ -10,7 +10,7 @@ from collections import deque
 import msgspec
 
 from fencepost.conditions.health import quorum
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 from tests import promises
 from tests.explore.simulate.network import Call
 
@@ -56,7 +56,7 @@ class ConditionChecker:
         if voter is None or (stalled is None and usable == len(world.voters)):
             self._wrong_since_s.clear()
         elif self._reading is None or self._reading[0] is not voter or self._reading[1].done():
-            self._reading = voter, world.loop.spawn(voter.life, self._compare(voter, stalled, usable))
+            self._reading = voter, world.loop.spawn(voter.lifetime, self._compare(voter, stalled, usable))
 
     def _voter_to_ask(self):
         voters = self._world.live_voters.values()
@@ -151,7 +151,7 @@ class ConditionChecker:
             samples_left -= 1
             found = set()
             for voter in list(world.live_voters.values()):
-                status = await world.loop.spawn(voter.life, self._status(voter))
+                status = await world.loop.spawn(voter.lifetime, self._status(voter))
                 for pod in (status and status.untracked_pods) or ():
                     if world.kubernetes.delete_untracked(pod.name):
                         samples_left = round(POD_REMOVAL_S / SAMPLE_S)

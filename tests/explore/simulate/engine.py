@@ -18,12 +18,12 @@ from fencepost.worker.engine.base import (
     TemporarilyRefused,
     WorkRef,
 )
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import BACKGROUND, Claim, FailureReason, WebhookTarget
 from tests import promises
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.explore.simulate.receivers import Reception
 from tests.explore.simulate.slots import SlotDemand, slot_usage
 
@@ -92,7 +92,7 @@ class Work:
     schedule: str
     behaviour: Behaviour
     host: str
-    life: Incarnation
+    lifetime: Lifetime
     began_s: float
     started_ms: int
     ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -120,34 +120,36 @@ class Machine:
         self.works: dict[Key, Work] = {}
         self.boots = 1
         self.on_exit: Callable[[Work], None] = lambda _: None
-        self.cgroups: dict[str, Incarnation] = {}
+        self.cgroups: dict[str, Lifetime] = {}
         self.is_container = Random(f"{world.plan.seed} {name} is a container").random() < CONTAINERS
         self.confines_jobs = Random(f"{world.plan.seed} {name} confines its jobs").random() < CONFINED
 
-    def create_cgroup(self, life: Incarnation) -> str:
+    def create_cgroup(self, lifetime: Lifetime) -> str:
         """Register a new cgroup for a worker incarnation and return its name."""
         name = f"{self.name}/{len(self.cgroups)}"
-        self.cgroups[name] = life
+        self.cgroups[name] = lifetime
         return name
 
     def is_empty(self, cgroup: str) -> bool:
         """Return whether a cgroup's worker incarnation and the jobs that stayed in it are dead."""
-        life = self.cgroups[cgroup]
-        return not life.alive and not any(
-            work.alive and work.life is life and not work.escaped for work in self.works.values()
+        lifetime = self.cgroups[cgroup]
+        return not lifetime.alive and not any(
+            work.alive and work.lifetime is lifetime and not work.escaped for work in self.works.values()
         )
 
-    def start(self, claim: Claim, behaviour: Behaviour, life: Incarnation) -> Work:
+    def start(self, claim: Claim, behaviour: Behaviour, lifetime: Lifetime) -> Work:
         """Start a job, check the slot and overlap limits, and schedule its exit."""
         world, key = self._world, (claim.binding.run_id, claim.binding.attempt)
         now_ms = world.clocks[self.name].wall_ms()
         task = SlotDemand(
             isinstance(claim.target, WebhookTarget), claim.binding.authority, claim.binding.is_notification
         )
-        work = Work(key, task, claim.binding.schedule_id, behaviour, self.name, life, world.loop.now_s, now_ms)
+        work = Work(key, task, claim.binding.schedule_id, behaviour, self.name, lifetime, world.loop.now_s, now_ms)
         self.works[key] = work
         work.escaped = not self.confines_jobs and Random(f"{world.plan.seed} {key} escapes").random() < ESCAPES
-        mine = (each.task for each in self.works.values() if each.alive and each.life is life and not each.given_up)
+        mine = (
+            each.task for each in self.works.values() if each.alive and each.lifetime is lifetime and not each.given_up
+        )
         world.checker.report_all(self.name, promises.check_slots(slot_usage(world.plan, mine)))
         world.note("work starts", host=self.name, run=key)
         world.checker.started(key)
@@ -198,13 +200,15 @@ class Machine:
         holds_lock = Random(f"{self._world.plan.seed} {work.key} is isolated").random() < ISOLATED
         return holds_lock or not self.is_container
 
-    def worker_died(self, life: Incarnation, *, power: bool) -> None:
+    def worker_died(self, lifetime: Lifetime, *, power: bool) -> None:
         """Mark a dead worker's jobs unwatched and kill those that die with it. With `power`, kill all and reboot."""
         self.boots += power
         for work in self.works.values():
-            if work.life is life:
+            if work.lifetime is lifetime:
                 work.watched = False
-            if work.alive and (power or self.is_container or (work.life is life and work.behaviour.dies_with_worker)):
+            if work.alive and (
+                power or self.is_container or (work.lifetime is lifetime and work.behaviour.dies_with_worker)
+            ):
                 self.end(work, None)
 
 
@@ -273,8 +277,8 @@ def _outcome(work: Work, code: int) -> Outcome:
 class SimulatedEngine:
     """One worker incarnation's engine, backed by its `Machine`."""
 
-    def __init__(self, world: "World", machine: Machine, life: Incarnation) -> None:
-        self._world, self._machine, self._life = world, machine, life
+    def __init__(self, world: "World", machine: Machine, lifetime: Lifetime) -> None:
+        self._world, self._machine, self._lifetime = world, machine, lifetime
         self._lost_results: set[Key] = set()  # the worker stops asking about a pod once its stop is proved
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> SimulatedWork:
@@ -294,9 +298,9 @@ class SimulatedEngine:
                 "no process is left, or no such program"
             )
         await asyncio.sleep(behaviour.submit_s / 2)
-        if self._world.clocks[self._life.name].mono_s() > capability.expires_at_s:
+        if self._world.clocks[self._lifetime.name].mono_s() > capability.expires_at_s:
             raise TemporarilyRefused("its permit is void")
-        work = self._machine.start(claim, behaviour, self._life)
+        work = self._machine.start(claim, behaviour, self._lifetime)
         await asyncio.sleep(behaviour.submit_s / 2)
         if behaviour.accepts == "loses the answer":
             work.given_up = True
@@ -313,9 +317,9 @@ class SimulatedEngine:
         behaviour = Behaviour(
             lasts_s=reception.lasts_s, exit_code=exit_code, dies_with_worker=True, reception=reception
         )
-        work = self._machine.start(claim, behaviour, self._life)
+        work = self._machine.start(claim, behaviour, self._lifetime)
         if reception.arrives:
-            world.loop.after(reception.lasts_s / 2, self._life, world.receivers.receive, claim)
+            world.loop.after(reception.lasts_s / 2, self._lifetime, world.receivers.receive, claim)
         return SimulatedWork(self._machine, work)
 
     def has_disk_space(self) -> bool:

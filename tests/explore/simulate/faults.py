@@ -13,7 +13,7 @@ from tests.explore.simulate.plan import FAULTY_S
 from tests.explore.simulate.when import StateTrigger
 
 if TYPE_CHECKING:
-    from tests.explore.simulate.loop import Incarnation
+    from tests.explore.simulate.loop import Lifetime
     from tests.explore.simulate.world import World
 
 CORRUPT_COMMAND = "worm"  # replaces "work", the program of the generated commands
@@ -47,10 +47,10 @@ class Faults:
         owners = [each for each, voter in world.live_voters.items() if voter.runner.is_owner]
         return owners[0] if owners else next(iter(world.live_voters), None)
 
-    def _life(self, name: str) -> "Incarnation | None":
+    def _lifetime(self, name: str) -> "Lifetime | None":
         """Return the incarnation that is running on a host, if any."""
         process = self._world.live_voters.get(name) or self._world.live_workers.get(name)
-        return None if process is None else process.life
+        return None if process is None else process.lifetime
 
     def kill(self, who: str, how: str, count: int, down_s: float) -> None:
         """Kill and later restart a process. `how` is "now", or after `count` loop "steps" or crash points ("places")."""
@@ -61,7 +61,7 @@ class Faults:
         if how == "now":
             world.kill(name, power=world.draw_power_loss())
         elif how == "steps":
-            process.life.step_countdown = count
+            process.lifetime.step_countdown = count
         else:
             process.fuse.crash_countdown = count
         self.restart_after_exit(name, down_s)
@@ -127,7 +127,7 @@ class Faults:
             host_shutdown = (
                 plan.power and Random(f"{plan.seed} {host} shuts down {process.ledger.start_count}").random() < 0.5
             )
-            self._world.loop.after(0.0, process.life, process.stop, host_shutdown)
+            self._world.loop.after(0.0, process.lifetime, process.stop, host_shutdown)
             self.restart_after_exit(host, down_s)
 
     def kill_all(self, power: bool, down_s: float) -> None:
@@ -232,10 +232,10 @@ class Faults:
     def stall(self, who: str, duration_s: float) -> None:
         """Pause a process for `duration_s` while its clocks keep running."""
         name = self.resolve_host(who)
-        life = None if name is None else self._life(name)
-        if life is not None:
+        lifetime = None if name is None else self._lifetime(name)
+        if lifetime is not None:
             self._world.note("stalls", host=name, for_s=duration_s)
-            self._world.loop.stall(life, duration_s)
+            self._world.loop.stall(lifetime, duration_s)
 
     def step_clock(self, who: str, step_s: float, duration_s: float | None = None) -> None:
         """Step the wall clock of one host or "all", permanently unless a duration is given."""

@@ -14,7 +14,7 @@ from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage.disk_identity import Tables, create_disk
 from fencepost.cluster.storage.sqlite import open_reader
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.ids import uuid7_ms
 from tests.explore.simulate.rows import Rows
 from tests.explore.simulate.schedule_files import DELIVERY

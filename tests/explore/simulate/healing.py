@@ -99,7 +99,7 @@ class Healing:
         for name in [each for each in world.live_workers if each.endswith("b")]:
             world.kill(name, power=False)
         for process in (*world.live_voters.values(), *world.live_workers.values()):
-            process.life.step_countdown = process.fuse.crash_countdown = process.fuse.disk_error_countdown = None
+            process.lifetime.step_countdown = process.fuse.crash_countdown = process.fuse.disk_error_countdown = None
         for name in world.voters:
             world.free[name] = unlimited_space()
         world.synchronize_clocks()

@@ -5,7 +5,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any
 
-from tests.explore.simulate.loop import Incarnation, Loop
+from tests.explore.simulate.loop import Lifetime, Loop
 from tests.support.executor import ManualExecutor
 
 EPOCH_MS = 1_700_000_000_000  # wall clock at virtual second 0
@@ -32,13 +32,13 @@ class HostClock:
 class HostExecutor(ManualExecutor):
     """Runs jobs one at a time after a virtual delay, unless its process has died."""
 
-    def __init__(self, loop: Loop, life: Incarnation, delay_s: Callable[[], float]) -> None:
+    def __init__(self, loop: Loop, lifetime: Lifetime, delay_s: Callable[[], float]) -> None:
         super().__init__()
-        self._loop, self._life, self._delay_s = loop, life, delay_s
+        self._loop, self._lifetime, self._delay_s = loop, lifetime, delay_s
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> "Future[Any]":
         future = super().submit(fn, *args, **kwargs)
-        self._loop.after(self._delay_s(), self._life, self.run_next)
+        self._loop.after(self._delay_s(), self._lifetime, self.run_next)
         return future
 
 

@@ -113,7 +113,7 @@ class HealedSlots:
         if process.stop_requested or (scope is not None and run["namespace"] not in scope):
             return 0
         # A stall can outlast the faults, and its worker cannot poll.
-        if process.life.stalled_until_s > world.loop.now_s:
+        if process.lifetime.stalled_until_s > world.loop.now_s:
             return 0
         suspects, occupied = _suspects(world.checker.rows.attempts.values())
         if run["run_id"] in suspects and process.name in occupied:

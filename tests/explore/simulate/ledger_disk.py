@@ -9,7 +9,7 @@ from random import Random
 from fencepost.worker.ledger.file import COLUMNS, decode_valid_rows
 from tests.explore.raft_faults.power import zero_filled
 from tests.explore.simulate.hosts import CrashInjector, Killed
-from tests.explore.simulate.loop import Incarnation, Loop
+from tests.explore.simulate.loop import Lifetime, Loop
 
 WAL_HEADER, FRAME_HEADER, FRAME = 32, 24, 24 + 4096
 SYNC_S = (0.0, 0.0002, 0.002, 0.03)
@@ -30,8 +30,8 @@ class LedgerDisk:
         consumed: the attempts that a completed sync has found in that state.
     """
 
-    def __init__(self, loop: Loop, life: Incarnation, fuse: CrashInjector, folder: Path, random: Random, may_stall):
-        self._loop, self._life, self._fuse, self._folder, self._random = loop, life, fuse, folder, random
+    def __init__(self, loop: Loop, lifetime: Lifetime, fuse: CrashInjector, folder: Path, random: Random, may_stall):
+        self._loop, self._lifetime, self._fuse, self._folder, self._random = loop, lifetime, fuse, folder, random
         self._may_stall = may_stall
         self._sync_s = random.choice(SYNC_S)
         self.reservations, self.consumed = set(), set()
@@ -45,7 +45,7 @@ class LedgerDisk:
         stalls = self._random.random() < STALLS and self._may_stall()
         duration_s = self._random.uniform(*STALL_S) if stalls else self._sync_s * self._random.uniform(0.5, 1.5)
         rows = open_rows(self._db)
-        self._loop.after(duration_s, self._life, self._finish, job, on_done, self._wal_position(), rows)
+        self._loop.after(duration_s, self._lifetime, self._finish, job, on_done, self._wal_position(), rows)
 
     def _finish(self, job, on_done, started_at: tuple[bytes, int], rows) -> None:
         """Run the job. A sync covers only the frames that were written before it started."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from itertools import count
 from typing import Any
 
-INCARNATION: contextvars.ContextVar["Incarnation | None"] = contextvars.ContextVar("life", default=None)
+LIFETIME: contextvars.ContextVar["Lifetime | None"] = contextvars.ContextVar("lifetime", default=None)
 MAX_STEPS_WITHOUT_TIME = 100_000  # more indicates a busy loop
 
 
@@ -33,7 +33,7 @@ class Task(asyncio.Task):
         return self.serial
 
 
-class Incarnation:
+class Lifetime:
     """One process from start to death, and its tasks.
 
     Attributes:
@@ -51,7 +51,7 @@ class Incarnation:
         self.tasks: list[Task] = []
         self._kept = 64
         self.context = contextvars.Context()
-        self.context.run(INCARNATION.set, self)
+        self.context.run(LIFETIME.set, self)
 
     def own(self, task: Task) -> None:
         """Keep a task referenced, since garbage collection would run a dead process's `finally` blocks."""
@@ -76,31 +76,31 @@ class Loop(asyncio.BaseEventLoop):
     def time(self) -> float:
         return self.now_s
 
-    def spawn(self, life: Incarnation, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    def spawn(self, lifetime: Lifetime, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Start a task of a process."""
-        return self.create_task(coroutine, context=life.context.copy())
+        return self.create_task(coroutine, context=lifetime.context.copy())
 
-    def at(self, when_s: float, life: Incarnation | None, callback: Callable[..., object], *args: object) -> None:
-        """Schedule a callback at a virtual time, in a process or, if `life` is None, outside any."""
-        context = contextvars.Context() if life is None else life.context
+    def at(self, when_s: float, lifetime: Lifetime | None, callback: Callable[..., object], *args: object) -> None:
+        """Schedule a callback at a virtual time, in a process or, if `lifetime` is None, outside any."""
+        context = contextvars.Context() if lifetime is None else lifetime.context
         self.call_at(when_s, callback, *args, context=context)
 
     def after(
-        self, duration_s: float, life: Incarnation | None, callback: Callable[..., object], *args: object
+        self, duration_s: float, lifetime: Lifetime | None, callback: Callable[..., object], *args: object
     ) -> None:
         """Schedule a callback like `at`, `duration_s` from now."""
-        self.at(self.now_s + duration_s, life, callback, *args)
+        self.at(self.now_s + duration_s, lifetime, callback, *args)
 
-    def stall(self, life: Incarnation, duration_s: float) -> None:
+    def stall(self, lifetime: Lifetime, duration_s: float) -> None:
         """Hold a process's callbacks for at least `duration_s`."""
-        life.stalled_until_s = max(life.stalled_until_s, self.now_s + duration_s)
-        self.at(life.stalled_until_s, None, self._resume, life)
+        lifetime.stalled_until_s = max(lifetime.stalled_until_s, self.now_s + duration_s)
+        self.at(lifetime.stalled_until_s, None, self._resume, lifetime)
 
-    def _resume(self, life: Incarnation) -> None:
+    def _resume(self, lifetime: Lifetime) -> None:
         """Release a process's held callbacks, unless its stall has been extended."""
-        if life.stalled_until_s <= self.now_s:
-            self._ready.extend(life.held)
-            life.held.clear()
+        if lifetime.stalled_until_s <= self.now_s:
+            self._ready.extend(lifetime.held)
+            lifetime.held.clear()
 
     def _run_once(self) -> None:
         """Run one batch of callbacks, advancing time if none is ready. Raise `Stuck` on a deadlock or busy loop."""
@@ -128,18 +128,18 @@ class Loop(asyncio.BaseEventLoop):
 
     def _may_run(self, handle: asyncio.Handle) -> bool:
         """Return whether a callback may run. Hold it if its process is stalled, or count the step, which may kill it."""
-        life = handle._context.get(INCARNATION)
-        if life is None:
+        lifetime = handle._context.get(LIFETIME)
+        if lifetime is None:
             return True
-        if life.alive and life.stalled_until_s > self.now_s:
-            life.held.append(handle)
+        if lifetime.alive and lifetime.stalled_until_s > self.now_s:
+            lifetime.held.append(handle)
             return False
-        if life.alive and life.step_countdown is not None:
-            life.step_countdown -= 1
-            if life.step_countdown <= 0:
-                life.step_countdown = None
-                life.died()
-        return life.alive
+        if lifetime.alive and lifetime.step_countdown is not None:
+            lifetime.step_countdown -= 1
+            if lifetime.step_countdown <= 0:
+                lifetime.step_countdown = None
+                lifetime.died()
+        return lifetime.alive
 
     def _write_to_self(self) -> None:
         """Do nothing: the loop never blocks, so it needs no wakeup."""
@@ -155,19 +155,19 @@ def _create_task(loop: Loop, coroutine: Coroutine[Any, Any, Any], **options: Any
     """Create a `Task` and register it with its context's incarnation."""
     task = Task(coroutine, loop=loop, **options)
     context = options.get("context")
-    life = INCARNATION.get() if context is None else context.get(INCARNATION)
-    if life is not None:
-        life.own(task)
+    lifetime = LIFETIME.get() if context is None else context.get(LIFETIME)
+    if lifetime is not None:
+        lifetime.own(task)
     return task
 
 
-def close_tasks(life: Incarnation) -> None:
+def close_tasks(lifetime: Lifetime) -> None:
     """Close a dead process's coroutines after the simulation, ignoring their errors."""
-    for task in life.tasks:
+    for task in lifetime.tasks:
         task._log_destroy_pending = False
         if not task.done():
             try:
                 task.get_coro().close()
             except BaseException:  # noqa: BLE001 - cleanup in a dead process is irrelevant
                 continue
-    life.tasks.clear()
+    lifetime.tasks.clear()

@@ -13,7 +13,7 @@ from random import Random
 from typing import Protocol
 
 from fencepost.cluster.http.listener import Reply
-from tests.explore.simulate.loop import Incarnation, Loop
+from tests.explore.simulate.loop import Lifetime, Loop
 
 DELAY_S = 0.004  # maximum latency, unless a link is slow
 PING_S = 2.0  # half-open links are closed after 1 to 1.5 times this
@@ -43,7 +43,7 @@ class Host:
     """A machine, with its current process and request handler, if any."""
 
     name: str
-    life: Incarnation | None = None
+    lifetime: Lifetime | None = None
     powered: bool = True
     node: Linked | None = None
     disk_id: str = ""
@@ -65,8 +65,8 @@ class Call:
 class LinkEnd:
     """One end of a link between two voters."""
 
-    def __init__(self, network: "Network", life: Incarnation, host: Host, peer: Host, session: str) -> None:
-        self._network, self.life, self.host, self.peer_host, self.session = network, life, host, peer, session
+    def __init__(self, network: "Network", lifetime: Lifetime, host: Host, peer: Host, session: str) -> None:
+        self._network, self.lifetime, self.host, self.peer_host, self.session = network, lifetime, host, peer, session
         self.peer, self.disk_id = peer.name, peer.disk_id
         self.open = True
         self.other: LinkEnd
@@ -74,12 +74,12 @@ class LinkEnd:
         self.buffered: deque[bytes] = deque()  # sent during a partition
 
     def send(self, frame: bytes) -> None:
-        if self.life.alive and self.open:
+        if self.lifetime.alive and self.open:
             self._network.sent(self, frame)
 
     def close(self, why: str) -> None:
         del why
-        if self.life.alive:
+        if self.lifetime.alive:
             self._network.cut(self.host.name, self.peer)
 
 
@@ -97,7 +97,7 @@ class Network:
         self.losing: dict[str, int] = {}  # replies still to drop, by path; only those that `matters` selects
         self.matters: Callable[[Reply], bool] = bool
         self.reply_lost: Callable[[Reply], object] = bool
-        self._serving: dict[Incarnation, list[tuple[str, asyncio.Future[Reply]]]] = {}
+        self._serving: dict[Lifetime, list[tuple[str, asyncio.Future[Reply]]]] = {}
 
     # ---- faults
 
@@ -142,19 +142,19 @@ class Network:
     def _dial(self, one: str, two: str) -> None:
         """Link two voters, unless they are already linked, dead, stalled or partitioned."""
         key, hosts = frozenset((one, two)), (self.hosts[one], self.hosts[two])
-        able = all(host.life is not None and host.life.alive and not self._paused(host) for host in hosts)
+        able = all(host.lifetime is not None and host.lifetime.alive and not self._paused(host) for host in hosts)
         if key in self._links or not able or {(one, two), (two, one)} & self.blocked:
             return
         self._sessions += 1
         session = f"s{self._sessions}"
-        ends = tuple(LinkEnd(self, a.life, a, b, session) for a, b in (hosts, hosts[::-1]))
+        ends = tuple(LinkEnd(self, a.lifetime, a, b, session) for a, b in (hosts, hosts[::-1]))
         ends[0].other, ends[1].other = ends[1], ends[0]
         self._links[key] = ends
         for end in ends:
-            self._loop.at(self._loop.now_s, end.life, end.host.node.connected, end)
+            self._loop.at(self._loop.now_s, end.lifetime, end.host.node.connected, end)
 
     def _paused(self, host: Host) -> bool:
-        return host.life.stalled_until_s > self._loop.now_s
+        return host.lifetime.stalled_until_s > self._loop.now_s
 
     def cut(self, one: str, two: str) -> None:
         """Close a link and notify its live ends. Frames in flight may still arrive."""
@@ -162,8 +162,8 @@ class Network:
         for end in ends:
             end.open = False
         for end in ends:
-            if end.life.alive:
-                self._loop.after(0.001, end.life, end.host.node.disconnected, end)
+            if end.lifetime.alive:
+                self._loop.after(0.001, end.lifetime, end.host.node.disconnected, end)
 
     def sent(self, end: LinkEnd, frame: bytes) -> None:
         """Schedule a frame's delivery, or buffer it during a partition."""
@@ -176,7 +176,7 @@ class Network:
         """Schedule a frame strictly after the previous one, since timers with equal times are unordered."""
         earliest_s = math.nextafter(end.last_s, math.inf)
         end.last_s = max(earliest_s, self._loop.now_s + self._delay_s(end.host.name, end.peer))
-        self._loop.at(end.last_s, end.other.life, self._deliver, end, frame)
+        self._loop.at(end.last_s, end.other.lifetime, self._deliver, end, frame)
 
     def _deliver(self, end: LinkEnd, frame: bytes) -> None:
         """Pass a frame to the peer. If the link has closed, drop it half the time."""
@@ -191,7 +191,7 @@ class Network:
 
     # ---- death
 
-    def died(self, host: Host, life: Incarnation, *, power: bool) -> None:
+    def died(self, host: Host, lifetime: Lifetime, *, power: bool) -> None:
         """Reset a dead process's connections, or after a `power` loss let them time out."""
         for (one, two), ends in [(tuple(sorted(key)), ends) for key, ends in self._links.items()]:
             if host.name not in {one, two}:
@@ -203,7 +203,7 @@ class Network:
                 self.cut(one, two)
                 if (peer, host.name) not in self.blocked:
                     self._loop.after(0.05 * self._random.random(), None, self._refuse, peer, host.name)
-        for source, reply in self._serving.pop(life, ()):
+        for source, reply in self._serving.pop(lifetime, ()):
             if not power and (host.name, source) not in self.blocked and not reply.done():
                 reply.set_exception(ResponseLost(f"{host.name} reset the connection"))
 
@@ -216,8 +216,8 @@ class Network:
     def _refuse(self, name: str, peer: str) -> None:
         """Tell the voter `name`, if alive, that `peer` refuses connections, if it is still down."""
         host, other = self.hosts[name], self.hosts[peer]
-        if host.life is not None and host.life.alive and (other.life is None or not other.life.alive):
-            self._loop.at(self._loop.now_s, host.life, host.node.on_connection_refused, peer)
+        if host.lifetime is not None and host.lifetime.alive and (other.lifetime is None or not other.lifetime.alive):
+            self._loop.at(self._loop.now_s, host.lifetime, host.node.on_connection_refused, peer)
 
     # ---- calls
 
@@ -231,7 +231,7 @@ class Network:
         host, source = self.hosts[target], call.source
         connected = self._random.random() < 0.5  # an earlier call left its connection open
         there, back = (source, target) in self.blocked, (target, source) in self.blocked
-        if host.life is None or not host.life.alive:
+        if host.lifetime is None or not host.lifetime.alive:
             if not host.powered or there or back:
                 await asyncio.sleep(CONNECT_S)
             else:
@@ -244,24 +244,24 @@ class Network:
         reply.add_done_callback(_retrieve_exception)
         if not there and not self._draw_loss():
             delay_s = self._delay_s(source, target)
-            self._serving.setdefault(host.life, []).append((source, reply))
-            self._loop.after(delay_s, host.life, self._serve, host, host.life, call, reply)
+            self._serving.setdefault(host.lifetime, []).append((source, reply))
+            self._loop.after(delay_s, host.lifetime, self._serve, host, host.lifetime, call, reply)
         try:
             async with asyncio.timeout(within_s):
                 return await reply
         except TimeoutError:
             raise ResponseLost(f"{target} did not answer within {within_s:g} s") from None
 
-    def _serve(self, host: Host, life: Incarnation, call: Call, reply: "asyncio.Future[Reply]") -> None:
+    def _serve(self, host: Host, lifetime: Lifetime, call: Call, reply: "asyncio.Future[Reply]") -> None:
         """Start handling a request in the target's process."""
-        self._loop.spawn(life, self._answer(host, life, call, reply))
+        self._loop.spawn(lifetime, self._answer(host, lifetime, call, reply))
 
-    async def _answer(self, host: Host, life: Incarnation, call: Call, reply: "asyncio.Future[Reply]") -> None:
+    async def _answer(self, host: Host, lifetime: Lifetime, call: Call, reply: "asyncio.Future[Reply]") -> None:
         """Run the host's handler, then drop its response or schedule its delivery."""
         answer = await host.serve(call)
         entry = (call.source, reply)
-        if entry in self._serving.get(life, ()):
-            self._serving[life].remove(entry)
+        if entry in self._serving.get(lifetime, ()):
+            self._serving[lifetime].remove(entry)
         lost = self._draw_loss() or self._take_planned_loss(call.path, answer)
         if lost or (host.name, call.source) in self.blocked:
             self.reply_lost(answer)

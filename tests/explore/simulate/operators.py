@@ -9,7 +9,7 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.runner.ids import uuid7
 from tests.explore.simulate.adoption.plans import elsewhere_file, has_pods
 from tests.explore.simulate.bursts.plans import BURST, burst_file
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.schedule_files import (
     DELIVERY,
@@ -44,13 +44,13 @@ ENDED = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced"})
 class Operators:
     """One tenant's management clients. An `index` argument selects among the candidates, modulo their number."""
 
-    def __init__(self, world: "World", life: Incarnation, namespace: str = HOME) -> None:
+    def __init__(self, world: "World", lifetime: Lifetime, namespace: str = HOME) -> None:
         self._world, self.random = world, Random(f"{world.plan.seed} {'operators' if namespace == HOME else namespace}")
         self._namespace = namespace
         self._operator, self._recovery = (
             role if namespace == HOME else f"{namespace}-{role}" for role in ("operator", "recovery")
         )
-        self._life = life
+        self._lifetime = lifetime
         self._has_overlap_schedule = self._has_dependencies = False
 
     # ---- actions

@@ -106,8 +106,8 @@ class Rows:
         self._world.checker.report_all(
             "a schedule that runs after another one", self.dependencies.check_new_runs(follow)
         )
-        for life in fresh.get("incarnation", ()):
-            worker, _, incarnation = life.partition("/")
+        for identity in fresh.get("incarnation", ()):
+            worker, _, incarnation = identity.partition("/")
             self._rules.retired(worker, incarnation)
         self.overlaps.after_command(self._created, self._launched)
         for key in dict.fromkeys(attempts):

@@ -32,14 +32,16 @@ class AttemptRules:
 
     def _check_new_attempt(self, key: Key, row: Row) -> None:
         """Check that an attempt is not claimed for a retired incarnation."""
-        self._expect((row["worker"], row["incarnation"]) not in self._attested, f"{key} is claimed for a retired life")
+        self._expect(
+            (row["worker"], row["incarnation"]) not in self._attested, f"{key} is claimed for a retired incarnation"
+        )
 
     def _check_transition(self, key: Key, before: Row, row: Row) -> None:
         """Check that a permit or quiescence is justified, and that a delivery never needs manual recovery."""
         was, state = before["state"], row["state"]
-        life = (row["worker"], row["incarnation"])
+        identity = (row["worker"], row["incarnation"])
         if state == "Admitted":
-            self._expect(life not in self._attested, f"{key} is permitted to a retired life")
+            self._expect(identity not in self._attested, f"{key} is permitted to a retired incarnation")
         if state == "Quiesced" and row["reason"] == "proved_quiet":
             work = self._rows._world.work_of(key)
             self._expect(work is None or not work.alive, f"{key} is proved quiet, and its work is alive")

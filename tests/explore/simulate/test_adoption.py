@@ -34,7 +34,7 @@ def test_cancelled_work_is_not_failed_by_the_report_of_its_former_holder():
     plan = Plan(1, workers=2, slots=4, actions=(Action(1.5, APPLY), *faults))
     with (
         patch("fencepost.runner.checkpoint.states.attempt.may_be_stopped_by_another", return_value=False),
-        patch("fencepost.runner.checkpoint.apply.reports.is_interruption", return_value=False),  # if idempotent
+        patch("fencepost.runner.checkpoint.apply.runs.reports.is_interruption", return_value=False),  # if idempotent
         logs_silenced(),
     ):
         assert "a cancellation stopped it" in str(run_plan(plan).violations)

@@ -6,7 +6,7 @@ import pytest
 from msgspec import structs
 
 from fencepost.runner.admission.listing import Listing
-from fencepost.runner.checkpoint.tables import claimable, set_aside
+from fencepost.runner.checkpoint.tables.runs import claimable, set_aside
 from fencepost.runner.workers.registry import WorkerRegistry
 from fencepost.runner.workers.run_order import NamespaceQueue
 from fencepost.worker import worker

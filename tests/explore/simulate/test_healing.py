@@ -27,7 +27,7 @@ def test_healing_also_stops_endless_jobs_that_start_late(
 
     async def compare(views: ViewChecker, _: Read) -> None:
         """Let a run begin while people ask, as it does when the end of lost work comes to light only then."""
-        people = Operators(views._world, views._world.network.hosts["desk"].life)
+        people = Operators(views._world, views._world.network.hosts["desk"].lifetime)
         assert await people.change("/v1/trigger", {"namespace": "acme", "name": FRESH})
 
     monkeypatch.setattr(World, "behaviour_of", behaviour_of)

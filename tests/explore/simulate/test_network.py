@@ -3,7 +3,7 @@
 import asyncio
 from random import Random
 
-from tests.explore.simulate.loop import Incarnation, Loop
+from tests.explore.simulate.loop import Lifetime, Loop
 from tests.explore.simulate.network import Host, Linked, LinkEnd, Network
 
 
@@ -26,7 +26,7 @@ def test_frames_of_a_link_arrive_in_the_order_in_which_they_were_sent() -> None:
     network, frames = Network(loop, Random(1)), [b"%d" % n for n in range(50)]
     one, two = Listener(), Listener()
     for name, node in (("node1", one), ("node2", two)):
-        network.hosts[name] = Host(name, Incarnation(name), node=node)
+        network.hosts[name] = Host(name, Lifetime(name), node=node)
     network.keep_linked()
     loop.run_until_complete(asyncio.sleep(0.1))
     for frame in frames:

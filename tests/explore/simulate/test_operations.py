@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.runner.checkpoint.apply import pause
+from fencepost.runner.checkpoint.apply.schedules import pause
 from fencepost.runner.checkpoint.states import occurrence
-from fencepost.runner.checkpoint.tables import selection
+from fencepost.runner.checkpoint.tables.runs import selection
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.operations import oracle, timetable
 from tests.explore.simulate.operations.cluster import Worker
@@ -174,7 +174,7 @@ def violations_of_interrupted_backfill(*interruption):
 def test_oracle_detects_live_runs_behind_an_unknown_backfill(monkeypatch):
     steps = (2_005, "lose", "a"), (4_000, "attest")
     assert not violations_of_interrupted_backfill(*steps)
-    monkeypatch.setattr("fencepost.runner.checkpoint.apply.overlap._has_uncertain_holder", lambda *_: False)
+    monkeypatch.setattr("fencepost.runner.checkpoint.apply.runs.overlap._has_uncertain_holder", lambda *_: False)
     assert violations_of_interrupted_backfill(*steps).startswith("rule 2: a live run queued behind an Unknown run")
 
 

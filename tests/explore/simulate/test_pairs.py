@@ -9,7 +9,7 @@ import pytest
 import fencepost
 from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
-from fencepost.runner.checkpoint.apply import pause
+from fencepost.runner.checkpoint.apply.schedules import pause
 from fencepost.runner.management.deployment.checks import stakes
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.pairs import (

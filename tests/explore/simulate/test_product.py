@@ -70,7 +70,7 @@ def test_saved_plans_violate_nothing(path: Path) -> None:
 
 
 def test_a_change_to_a_hidden_run_is_a_violation(monkeypatch):
-    monkeypatch.setattr("fencepost.runner.management.api.permissions.visible_run", lambda *_: None)
+    monkeypatch.setattr("fencepost.runner.management.api.access.permissions.visible_run", lambda *_: None)
     violations = replay_saved(simulate.REGRESSIONS / "a_hidden_run_is_refused_under_the_key.json")
     assert any("beyond a credential" in each for each in violations)
 

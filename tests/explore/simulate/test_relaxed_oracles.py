@@ -8,14 +8,15 @@ from msgspec import UNSET, structs
 
 from fencepost.models.facts import Fact
 from fencepost.runner.calendar import timing
-from fencepost.runner.checkpoint.apply import outstanding, recheck
-from fencepost.runner.checkpoint.apply.write_run import run_with_history
+from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
+from fencepost.runner.checkpoint.apply.rerun import recheck
+from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.tables import surplus
+from fencepost.runner.checkpoint.tables.deployment import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.caution import CautionReasons
+from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.owner import moved_edits
-from fencepost.runner.planning import moves, replanning
+from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
 from tests.explore.simulate.operations import cluster
 from tests.explore.simulate.pairs.interfaces import Outcome
@@ -53,7 +54,7 @@ def withdraw_every_rerun_at_an_edit_to_false(patch):
 
 
 def leave_no_skip_outstanding(patch):
-    patch.setattr(outstanding, "marked_skip", lambda _commit, _schedule, skip, **_: skip)
+    patch.setattr(outstanding_marks, "marked_skip", lambda _commit, _schedule, skip, **_: skip)
 
 
 def take_missing_history_for_a_run(patch):
@@ -133,7 +134,7 @@ def pass_over_ten_more_days_at_a_retiming(patch):
 
 
 def keep_a_success_outstanding(patch):
-    patch.setattr(outstanding, "without_marks", lambda _commit, run: run)
+    patch.setattr(outstanding_marks, "without_marks", lambda _commit, run: run)
 
 
 def hourly_plan(*traits, steps=()):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.apply import rewind
+from fencepost.runner.checkpoint.apply.recovery import rewind
 from tests.explore.seed_batches import batches
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.wrong_clock import WrongClock

@@ -1,4 +1,4 @@
-"""A simulated runner process, wired like `fencepost/process/runner_process.py`."""
+"""A simulated runner process, wired like `fencepost/process/voter/runner_process.py`."""
 
 import dataclasses
 import sqlite3
@@ -39,7 +39,7 @@ from fencepost.runner.management.api.service import Management
 from fencepost.runner.runner import Runner
 from tests.explore.simulate.flusher import SimulatedFlusher
 from tests.explore.simulate.hosts import CrashInjector, HostExecutor, Killed
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.upgrades import VersionedCheckpoint
 
@@ -59,9 +59,9 @@ class Voter:
     def __init__(self, world: "World", name: str) -> None:
         """Draw the incarnation's version and seed. It does not run until `start`."""
         self.name, self.world = name, world
-        self.life = Incarnation(name)
-        self.life.died = lambda: world.kill_voter(name, power=world.draw_power_loss())
-        self.fuse = CrashInjector(self.life.died, lambda: self.life.alive)
+        self.lifetime = Lifetime(name)
+        self.lifetime.died = lambda: world.kill_voter(name, power=world.draw_power_loss())
+        self.fuse = CrashInjector(self.lifetime.died, lambda: self.lifetime.alive)
         self.random = Random(f"{world.plan.seed} {name} {world.next_incarnation(name)}")
         self._disk_random = Random(f"disk {self.random.getstate()}")
         self.log = self.checkpoint = None
@@ -72,7 +72,7 @@ class Voter:
     def start(self) -> None:
         """Open the data directory and spawn the components. An injected fault may raise `Killed` or `FailStop`."""
         world, name = self.world, self.name
-        self.host.life, self.host.powered, self.host.serve = self.life, True, self.serve
+        self.host.lifetime, self.host.powered, self.host.serve = self.lifetime, True, self.serve
         self.node = self._open()
         self.host.node = self.node
         self.runner = Runner(
@@ -85,7 +85,7 @@ class Voter:
         )
         self._build_routes()
         for part in (self.node.run(), self.runner.run(), self.shared.run()):
-            world.loop.spawn(self.life, self._run_component(part))
+            world.loop.spawn(self.lifetime, self._run_component(part))
 
     def _open(self) -> Node:
         """Open the stores with fault injection and checker hooks, and return a node over them."""
@@ -117,7 +117,7 @@ class Voter:
             return result
 
         checkpoint.apply, checkpoint.trial = observed, counted
-        executor = HostExecutor(world.loop, self.life, lambda: 0.05 * self.random.random())
+        executor = HostExecutor(world.loop, self.lifetime, lambda: 0.05 * self.random.random())
         replica = Replica(
             identity,
             log,
@@ -245,7 +245,7 @@ class Voter:
             self.world.voter_ended(self, f"FailStop in a handler: {fault}")
             raise Killed from None
         except Exception as fault:  # noqa: BLE001 - the one middleware
-            if not self.life.alive:  # cleanup ran after the kill, which a real process never does
+            if not self.lifetime.alive:  # cleanup ran after the kill, which a real process never does
                 raise Killed from None
             self.world.checker.report(f"a handler of {self.name} failed on {call.path}: {fault!r}")
             return Reply(500, b"{}", CONTENT_TYPE)
@@ -323,7 +323,7 @@ class Voter:
         others = [each for each in self.world.live_voters.values() if each is not self]
         healthy = 2 * len(others) > len(self.world.voters)
         self.world.checker.crashes.stopping(self, healthy=healthy)
-        self.world.loop.spawn(self.life, self._stand_down(healthy=healthy))
+        self.world.loop.spawn(self.lifetime, self._stand_down(healthy=healthy))
 
     async def _stand_down(self, *, healthy: bool) -> None:
         """Give up ownership, record the graceful stop and kill the process."""

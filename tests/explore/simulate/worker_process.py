@@ -11,7 +11,7 @@ import structlog
 
 from fencepost.worker.admission.client import ReplyLost, Unreachable
 from fencepost.worker.admission.http_client import HttpAdmission, Response
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
@@ -27,7 +27,7 @@ from tests.explore.simulate.adoption.plans import has_pods
 from tests.explore.simulate.engine import SimulatedEngine
 from tests.explore.simulate.hosts import CrashInjector
 from tests.explore.simulate.ledger_disk import WAL_BYTES, LedgerDisk, open_rows
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.slots import SMALL
@@ -118,15 +118,15 @@ class WorkerProcess:
 
     def __init__(self, world: "World", host_name: str, name: str, folder: Path) -> None:
         self.world, self.host_name, self.name, self.folder = world, host_name, name, folder
-        self.life = Incarnation(host_name)
+        self.lifetime = Lifetime(host_name)
         self.stop_requested = self.is_host_shutdown = False
-        self.life.died = lambda: world.kill_worker(host_name, power=world.draw_power_loss())
-        self.fuse = CrashInjector(self.life.died, lambda: self.life.alive)
+        self.lifetime.died = lambda: world.kill_worker(host_name, power=world.draw_power_loss())
+        self.fuse = CrashInjector(self.lifetime.died, lambda: self.lifetime.alive)
         self.random = Random(f"{world.plan.seed} {host_name} {world.next_incarnation(host_name)}")
         clock = world.clocks[host_name]
         self._open_ledger()
         self.machine = world.machines[host_name]
-        engine, self._pods = SimulatedEngine(world, self.machine, self.life), None
+        engine, self._pods = SimulatedEngine(world, self.machine, self.lifetime), None
         if has_pods(world.plan):
             engine, self._pods = engines_with_pods(self)
         admission = SimulatedHttp(self, world.urls, world.tokens[name])
@@ -147,14 +147,14 @@ class WorkerProcess:
             host=self._host(),
         )
         host = world.network.hosts[host_name]
-        host.life, host.powered = self.life, True
-        world.loop.spawn(self.life, self._run())
-        world.loop.spawn(self.life, admission._finder.run())
+        host.lifetime, host.powered = self.lifetime, True
+        world.loop.spawn(self.lifetime, self._run())
+        world.loop.spawn(self.lifetime, admission._finder.run())
 
     def _open_ledger(self) -> None:
         world, clock = self.world, self.world.clocks[self.host_name]
         random = Random(f"{world.plan.seed} {self.host_name} disk {world.next_incarnation(f'{self.host_name} disk')}")
-        self.disk = LedgerDisk(world.loop, self.life, self.fuse, self.folder, random, lambda: world.disks_stall)
+        self.disk = LedgerDisk(world.loop, self.lifetime, self.fuse, self.folder, random, lambda: world.disks_stall)
         self.ledger = Ledger.open(
             self.folder, worker=self.name, clock=clock, randomness=self.random, runner=lambda: self.disk
         )
@@ -182,7 +182,7 @@ class WorkerProcess:
 
     def _cgroup(self) -> str | None:
         """Create this incarnation's cgroup; return its name, or at random None to simulate a host without cgroups."""
-        own = self.machine.create_cgroup(self.life)
+        own = self.machine.create_cgroup(self.lifetime)
         return own if Random(f"{self.world.plan.seed} {own}").random() < OWN_CGROUP else None
 
     @property
@@ -206,9 +206,11 @@ class WorkerProcess:
             await self.worker.run()
         except (LedgerBroken, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - any error kills the process
             why = repr(fault)
-            if self.life.alive and not (isinstance(fault, LedgerBroken) and self.fuse.disk_error_countdown is not None):
+            if self.lifetime.alive and not (
+                isinstance(fault, LedgerBroken) and self.fuse.disk_error_countdown is not None
+            ):
                 self.world.checker.report(f"{self.host_name} failed: {why}")
-        if not self.life.alive:
+        if not self.lifetime.alive:
             return
         self.world.note("worker ends", host=self.host_name, why=why)
         given_up = (self.name, self.worker.incarnation) in self.world.checker.statements.retired

@@ -25,7 +25,7 @@ from tests.explore.simulate.coverage import Coverage
 from tests.explore.simulate.engine import Behaviour, Machine, Work, draw_behaviour
 from tests.explore.simulate.generations import Generations
 from tests.explore.simulate.hosts import EPOCH_MS, HostClock, Killed
-from tests.explore.simulate.loop import Incarnation, Loop, close_tasks
+from tests.explore.simulate.loop import Lifetime, Loop, close_tasks
 from tests.explore.simulate.network import Host, Network
 from tests.explore.simulate.operators import FRESH
 from tests.explore.simulate.plain_disk import PlainDisk
@@ -62,7 +62,7 @@ class World:
         self.generations = Generations(self)
         self.timing = TIMINGS
         self.bounds = Bounds(every_entries=150, keep_entries=60, keep_bytes=60_000, stall_s=2.0)
-        self._lives: Counter[str] = Counter()
+        self._lifetimes: Counter[str] = Counter()
         self.voters = [f"node{rank}" for rank in range(1, self.plan.voters + 1)]
         self.workers = [f"worker{rank}" for rank in range(1, self.plan.workers + 1)]
         self.urls = [f"http://{name}" for name in self.voters]
@@ -72,7 +72,7 @@ class World:
         self.releases = Releases(self.plan.seed, self.voters, self.plan.version)
         self.live_voters: dict[str, Voter] = {}
         self.live_workers: dict[str, WorkerProcess] = {}
-        self.dead: list[Incarnation] = []
+        self.dead: list[Lifetime] = []
         self.pause_s = 0.0  # extension of the fault phase
         self.outage_until_s = 0.0  # no process starts before this
         self.free = dict.fromkeys(self.voters, unlimited_space())
@@ -114,8 +114,8 @@ class World:
 
     def next_incarnation(self, name: str) -> int:
         """Increment and return a host's start counter, which seeds the new process's randomness."""
-        self._lives[name] += 1
-        return self._lives[name]
+        self._lifetimes[name] += 1
+        return self._lifetimes[name]
 
     def draw_power_loss(self) -> bool:
         """Draw whether a crash is a power loss; never unless the plan allows it."""
@@ -178,21 +178,21 @@ class World:
     def kill_voter(self, name: str, *, power: bool) -> None:
         """Kill a voter, if running, and apply the crash to its disk and connections."""
         voter = self.live_voters.pop(name, None)
-        if voter is None or not voter.life.alive:
+        if voter is None or not voter.lifetime.alive:
             return
         self.note("power lost" if power else "killed", host=name)
-        voter.life.alive = False
+        voter.lifetime.alive = False
         host = self.network.hosts[name]
         host.powered, host.serve = not power, None
         self.disks[name].die(power=power)
-        self.network.died(host, voter.life, power=power)
-        self.dead.append(voter.life)
+        self.network.died(host, voter.lifetime, power=power)
+        self.dead.append(voter.lifetime)
         if isinstance(self.disks[name], Disk):
             self.loop.after(0.0, None, _close_stores, voter)
 
     def voter_ended(self, voter: Voter, why: str) -> None:
         """Kill a voter whose component exited, and report a violation unless an injected disk error caused it."""
-        if not voter.life.alive:
+        if not voter.lifetime.alive:
             return
         self.note("voter ends", host=voter.name, why=why)
         if voter.fuse.disk_error_countdown is None or IO_ERROR not in why:
@@ -224,16 +224,16 @@ class World:
     def kill_worker(self, host_name: str, *, power: bool) -> None:
         """Kill a worker, if running, apply the crash to its connections and jobs, and notify the checker."""
         process = self.live_workers.pop(host_name, None)
-        if process is None or not process.life.alive:
+        if process is None or not process.lifetime.alive:
             return
         self.note("power lost" if power else "killed", host=host_name)
-        process.life.alive = False
+        process.lifetime.alive = False
         host = self.network.hosts[host_name]
         host.powered = not power
-        self.network.died(host, process.life, power=power)
-        process.machine.worker_died(process.life, power=power)
+        self.network.died(host, process.lifetime, power=power)
+        process.machine.worker_died(process.lifetime, power=power)
         self.checker.crashes.worker_died(process, process.open_ledger_rows())
-        self.dead.append(process.life)
+        self.dead.append(process.lifetime)
         self.loop.after(0.0, None, process.close, process.disk.files_after_power_loss() if power else {})
 
     def attempt_moved(self, state: str, worker: str) -> None:
@@ -263,8 +263,8 @@ class World:
             self.kill_worker(name, power=False)
         self.loop.run_until_complete(_run_ready_callbacks())
         self.backups.close()
-        for life in self.dead:
-            close_tasks(life)
+        for lifetime in self.dead:
+            close_tasks(lifetime)
         self.loop.close()
 
 

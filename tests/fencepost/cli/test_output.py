@@ -4,16 +4,16 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli import change_text, run_details_text, run_text, status_text
 from fencepost.cli.output import Bad, Page, Table, plain
+from fencepost.cli.text import change_text, run_details_text, run_text, status_text
 from fencepost.client.formatting import format_duration
 from fencepost.client.results import Result
-from fencepost.models.cluster import StatusForm
 from fencepost.models.common import Decided
 from fencepost.models.definitions import Applied, PreviewForm
 from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import EventForm, ShowForm
 from fencepost.models.schedules import Triggered
+from fencepost.models.status.cluster import StatusForm
 from tests.support.incident import render_page
 from tests.support.responses import build
 

@@ -8,8 +8,8 @@ import pytest
 
 from fencepost.models.periods import period_label
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api import recent_periods
-from tests.fencepost.console.test_bulk_actions import hidden_fields
+from fencepost.runner.management.api.once import recent_periods
+from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields
 from tests.support.console import console
 from tests.support.recovering import DONE, RUN, Person
 from tests.support.required import MINUTE_MS, Site, schedule

@@ -72,7 +72,7 @@ def test_a_time_that_the_reader_must_copy_is_not_shortened(value: str) -> None:
 @pytest.mark.parametrize(
     "what",
     [
-        "import fencepost.process.runner_process, fencepost.process.worker_process",
+        "import fencepost.process.voter.runner_process, fencepost.process.worker.worker_process",
         "from fencepost.main import main; assert main({words}) == 0",
     ],
     ids=["a voter and a worker", "a command in a pipe"],

@@ -8,18 +8,21 @@ import pytest
 
 from fencepost.client import api
 from fencepost.client.results import Result, UnexpectedResponse, decode
-from fencepost.models import cluster, common, credentials, definitions, deliveries, recovery, runs, schedules
-from fencepost.models.cluster import StatusForm
+from fencepost.models import common, definitions, deliveries, runs, schedules
+from fencepost.models.access import credentials
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
+from fencepost.models.recovery import attestations
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import ExplainedForm, PlannedForm, ScheduleForm, WhyForm
+from fencepost.models.status import cluster
+from fencepost.models.status.cluster import StatusForm
 from tests.support.responses import build, complete
 
 # The required fields of each response schema in that release's contracts/openapi/management.yaml.
 RELEASED_FIELDS = json.loads(Path(__file__).with_name("fields_3f39708.json").read_text())
 MODELS = {
     name: model
-    for module in (cluster, common, credentials, definitions, deliveries, recovery, runs, schedules)
+    for module in (cluster, common, credentials, definitions, deliveries, attestations, runs, schedules)
     for name, model in vars(module).items()
 }
 

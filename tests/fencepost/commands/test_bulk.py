@@ -7,8 +7,8 @@ from itertools import count
 
 import pytest
 
-from fencepost.cli.change_text import format_outcome
 from fencepost.cli.output import plain
+from fencepost.cli.text.change_text import format_outcome
 from fencepost.client import bulk
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
@@ -16,13 +16,15 @@ from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.auth import Principal
 from fencepost.errors import InputError, Uncertain
 from fencepost.main import main
-from fencepost.models.recovery import HostAttested
+from fencepost.models.recovery.attestations import HostAttested
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ReserveKey
-from fencepost.runner.checkpoint.tables import jobs, queries, selection
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.jobs import job_rows
+from fencepost.runner.checkpoint.tables.runs import selection
 from fencepost.runner.ids import format_timestamp, uuid7
-from fencepost.runner.management.api.resources import bulk as routes
+from fencepost.runner.management.api.bulk import bulk_routes as routes
 from tests.support.management import RECOVERY, TOKENS, decoded
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 from tests.support.shop import Shop
@@ -189,7 +191,7 @@ def test_a_scheduled_job_that_starts_before_its_turn_is_not_stopped(shop):
         if isinstance(op, ReserveKey):
             return await submit(op)
         shop.owner.clock.now_ms += 5
-        job = jobs.by_name(shop.owner.db, "shop", "job:a")
+        job = job_rows.by_name(shop.owner.db, "shop", "job:a")
         shop.live.commit(StartJobs((job.spec.schedule_id,)))
         shop.start(job.run_id(queries.head(shop.owner.db).cluster_id))
         return await submit(op)

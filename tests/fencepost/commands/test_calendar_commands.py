@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli import change_text, schedule_text
 from fencepost.cli.output import plain
+from fencepost.cli.text import change_text, schedule_text
 from fencepost.commands.next import is_schedule
 from fencepost.main import main
 from fencepost.models.definitions import PreviewForm

@@ -6,8 +6,8 @@ import re
 from fencepost.conditions import TYPES
 from fencepost.conditions.titles import TITLES
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.tables import selection
-from fencepost.runner.management.api.resources import unfinished
+from fencepost.runner.checkpoint.tables.runs import selection
+from fencepost.runner.management.api.outstanding import unfinished_routes
 from tests.support.console import console
 from tests.support.management import TENANT, decoded
 from tests.support.required import JOB, site_with
@@ -70,7 +70,7 @@ async def test_a_backlog_caps_the_count_and_hides_no_unknown_run(monkeypatch):
     site = await night()
     for n in range(20):
         await submit(site, f"later {n}")
-    for module in (selection, unfinished):
+    for module in (selection, unfinished_routes):
         monkeypatch.setattr(module, "MAX_EXAMINED", 2)
     assert (await site.cli("jobs --outstanding")).err.startswith("at least 15 other required runs are unfinished, 3 of")
 

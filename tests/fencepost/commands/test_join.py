@@ -10,7 +10,7 @@ from fencepost.commands.init import host_argument
 from fencepost.commands.join import redeem_invitation
 from fencepost.config.invitation import Invitation
 from fencepost.main import main
-from fencepost.models.credentials import Joined
+from fencepost.models.access.credentials import Joined
 from tests.support.scripted_voter import KEY, ScriptedVoter, hangs_up, responds
 
 

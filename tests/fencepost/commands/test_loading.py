@@ -10,7 +10,7 @@ import pytest
 
 from fencepost import commands
 from fencepost.commands import MODULES, parser
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
 WHOLE = parser()

@@ -19,9 +19,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.resources import bulk as routes
+from fencepost.runner.management.api.bulk import bulk_routes as routes
 from fencepost.worker.protocol import Finish
-from tests.fencepost.console.test_schedule_pages import post_action
+from tests.fencepost.console.pages.test_schedule_pages import post_action
 from tests.support import incident
 from tests.support.console import console
 from tests.support.live_management import TICK, claim_and_admit, live_cluster

@@ -13,9 +13,9 @@ from fencepost.runner.checkpoint.ops.management_ops import RetryNow
 from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD, PROBE_EVERY_MS
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.resources import bulk as routes
-from tests.fencepost.console.test_bulk_actions import hidden_fields
-from tests.fencepost.console.test_schedule_pages import post_action
+from fencepost.runner.management.api.bulk import bulk_routes as routes
+from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields
+from tests.fencepost.console.pages.test_schedule_pages import post_action
 from tests.support.console import console
 from tests.support.idempotent import Payouts, started
 from tests.support.management import decoded

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from fencepost.models.credentials import Revoked
+from fencepost.models.access.credentials import Revoked
 from tests.support.scripted_voter import ScriptedVoter, responds, responds_json, write_operator_config
 
 NOTHING_OPEN = responds_json(200, [])

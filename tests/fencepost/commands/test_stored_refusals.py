@@ -17,7 +17,8 @@ from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Refuse, ReserveKey
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp, uuid7
-from fencepost.runner.management.api import batches, partial_apply
+from fencepost.runner.management.api.bulk import batches
+from fencepost.runner.management.api.deployment import partial_apply
 from fencepost.runner.management.api.idempotency_key import SKEW_MS
 from fencepost.stdin.line_commands import Line, LineCommands
 from tests.support import incident

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 from tests.support.scripted_voter import (
     Responder,
     ScriptedVoter,

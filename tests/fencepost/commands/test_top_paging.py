@@ -1,7 +1,7 @@
 """`fencepost top` on clusters whose lists exceed one page. `test_screens.py` checks its layout."""
 
 from fencepost.commands import top
-from fencepost.runner.management.api.schedule_list import ScheduleList
+from fencepost.runner.management.api.schedules.schedule_list import ScheduleList
 from tests.support.incident import NOW_MS, build_incident, client, render_page, voters
 
 

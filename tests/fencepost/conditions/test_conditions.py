@@ -1,11 +1,11 @@
 import pytest
 
 from fencepost.cli.output import plain
-from fencepost.cli.status_text import headline
+from fencepost.cli.text.status_text import headline
 from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions import voters as voter_conditions
-from fencepost.models.cluster import StatusForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.notification_text import event_text
 from tests.support.responses import build

@@ -9,7 +9,8 @@ from aiohttp import test_utils, web
 from yarl import URL
 
 from fencepost.client.aio import async_client
-from fencepost.console import api_proxy, links
+from fencepost.console import api_proxy
+from fencepost.console.access import links
 from fencepost.failover.selector import VoterSelector
 from fencepost.runner.authorization import MANAGEMENT
 from tests.support.console import console

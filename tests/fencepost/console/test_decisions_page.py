@@ -4,10 +4,10 @@ import html
 import re
 import sys
 
+from tests.fencepost.console.dialogs.test_rerun_preview import serve, words
+from tests.fencepost.console.dialogs.test_review import form_of, send
+from tests.fencepost.console.dialogs.test_safe_answers import site_with, stop
 from tests.fencepost.console.test_incident_overview import section
-from tests.fencepost.console.test_rerun_preview import serve, words
-from tests.fencepost.console.test_review import form_of, send
-from tests.fencepost.console.test_safe_answers import site_with, stop
 from tests.support import payouts
 from tests.support.console import console
 from tests.support.management import decoded

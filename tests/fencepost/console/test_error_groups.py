@@ -6,11 +6,11 @@ from urllib.parse import urlencode
 
 import pytest
 
-from fencepost.console import bulk_choices
+from fencepost.console.dialogs import bulk_choices
 from fencepost.worker.protocol import Accept
-from tests.fencepost.console.test_bulk_actions import hidden_fields, ticked
-from tests.fencepost.console.test_job_pages import browser_sign_in
-from tests.fencepost.console.test_rerun_preview import DIALOG, REFUSED, Mail, confirm, renew, serve, words
+from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields, ticked
+from tests.fencepost.console.dialogs.test_rerun_preview import DIALOG, REFUSED, Mail, confirm, renew, serve, words
+from tests.fencepost.console.pages.test_job_pages import browser_sign_in
 from tests.support.browser import SIZES, accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.required import site_with

@@ -5,8 +5,7 @@ import re
 
 import pytest
 
-from tests.fencepost.console.test_job_pages import browser_sign_in
-from tests.fencepost.console.test_rerun_preview import (
+from tests.fencepost.console.dialogs.test_rerun_preview import (
     AFTER_SENDING,
     DIALOG,
     REFUSED,
@@ -16,6 +15,7 @@ from tests.fencepost.console.test_rerun_preview import (
     tick,
     two_errors,
 )
+from tests.fencepost.console.pages.test_job_pages import browser_sign_in
 from tests.support.browser import browser, page
 
 

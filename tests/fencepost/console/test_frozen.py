@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from fencepost.console.causes import group_by_cause
-from fencepost.console.run_rows import run_rows
+from fencepost.console.panels.causes import group_by_cause
+from fencepost.console.panels.run_rows import run_rows
 from fencepost.models.runs import RangeForm
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult

@@ -134,7 +134,7 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     """From now on, let nobody wait long for voters that hang."""
     monkeypatch.setattr("fencepost.console.account.PAGE_WAIT_S", 0.5)
     monkeypatch.setattr("fencepost.console.account.VOTER_TIMEOUT_S", 1.0)
-    monkeypatch.setattr("fencepost.console.sign_in.VOTER_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("fencepost.console.access.sign_in.VOTER_TIMEOUT_S", 1.0)
     monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "PAGE_WAIT_S", 1.0)
 
 

@@ -6,12 +6,12 @@ from importlib import import_module
 from msgspec import convert
 from msgspec.structs import replace
 
-from fencepost.cli import schedule_text
+from fencepost.cli.text import schedule_text
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import Condition, Finding
-from fencepost.console.problems import fold_conditions
-from fencepost.models.conditions import ConditionKey
+from fencepost.console.panels.problems import fold_conditions
 from fencepost.models.schedules import ScheduleForm
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
@@ -147,15 +147,15 @@ async def test_a_pause_shows_its_own_author_and_reason():
 async def test_an_unfinished_search_is_not_shown_as_empty(monkeypatch):
     driver = incident.IncidentDriver()
     fail_jobs(driver, 5)
-    monkeypatch.setattr("fencepost.runner.checkpoint.tables.selection.MAX_EXAMINED", 1)
+    monkeypatch.setattr("fencepost.runner.checkpoint.tables.runs.selection.MAX_EXAMINED", 1)
     monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)
-    monkeypatch.setattr("fencepost.runner.management.api.resources.events.MAX_ROWS", 1)
+    monkeypatch.setattr("fencepost.runner.management.api.access.event_routes.MAX_ROWS", 1)
     searches = ["jobs?host=x", "runs?host=x", "changes?schedule=ops/none", "act/rerun-all?host=x"]
     async with console(incident.voters(driver.db)) as site:
         await site.sign_in()
         for limit, is_unfinished in ((1, True), (100, False)):
             monkeypatch.setattr("fencepost.console.context.MAX_PAGES", limit)
-            monkeypatch.setattr("fencepost.console.bulk_preview.MAX_COUNTED_PAGES", limit)
+            monkeypatch.setattr("fencepost.console.dialogs.bulk_preview.MAX_COUNTED_PAGES", limit)
             for path in searches:
                 page = await site.get(path)
                 assert ("The search is unfinished" in page) == is_unfinished, path

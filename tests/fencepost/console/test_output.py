@@ -5,7 +5,15 @@ from random import Random
 
 import pytest
 
-from fencepost.console.output import END, MAX_PARTIAL_LINE_BYTES, Excerpt, last_line, plain, read_backward, read_forward
+from fencepost.console.panels.output import (
+    END,
+    MAX_PARTIAL_LINE_BYTES,
+    Excerpt,
+    last_line,
+    plain,
+    read_backward,
+    read_forward,
+)
 from fencepost.models.runs import OutputForm
 from tests.support.responses import build
 

@@ -7,8 +7,8 @@ import re
 import pytest
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
-from tests.fencepost.console.test_resolve_actions import act
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from tests.fencepost.console.dialogs.test_resolve_actions import act
 from tests.support.console import console
 from tests.support.incident import cli_output
 from tests.support.management import VIEWER

@@ -5,8 +5,8 @@ from html import unescape
 
 import pytest
 
-from tests.fencepost.console.test_resolve_actions import act
-from tests.fencepost.console.test_trigger_dialog import words
+from tests.fencepost.console.dialogs.test_resolve_actions import act
+from tests.fencepost.console.dialogs.test_trigger_dialog import words
 from tests.support.console import console
 from tests.support.occurrences import HOUR_MS, JOB, ScheduleDriver, at
 from tests.support.payroll import NEXT, PREVIOUS, Payroll

@@ -5,12 +5,12 @@ import re
 
 import pytest
 
-from fencepost.console.run_chart import HEIGHT, count_outcomes, round_scale, stack_segments
+from fencepost.console.panels.run_chart import HEIGHT, count_outcomes, round_scale, stack_segments
 from fencepost.models.common import RUN_STATES
 from fencepost.models.runs import SpanForm
-from fencepost.runner.checkpoint.tables import history
+from fencepost.runner.checkpoint.tables.runs import history
+from tests.fencepost.console.dialogs.test_rerun_preview import serve, two_errors
 from tests.fencepost.console.test_pages_in_browser import signed_in
-from tests.fencepost.console.test_rerun_preview import serve, two_errors
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.job_history import MINUTE_MS, JobHistory

@@ -11,8 +11,9 @@ import pytest
 
 from fencepost.cluster.http.auth import Authenticator
 from fencepost.config.invitation import Invitation
-from fencepost.console.sessions import IDLE_S
-from fencepost.runner.checkpoint.tables import credentials, queries
+from fencepost.console.access.sessions import IDLE_S
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import credentials
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.api.routes import StdinHandler
 from tests.support.console import CONFIG, console

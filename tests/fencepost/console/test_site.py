@@ -14,8 +14,8 @@ from aiohttp import web
 from yarl import URL
 
 from fencepost.cluster.http.auth import Authenticator
+from fencepost.console.access.sessions import Session
 from fencepost.console.context import PageContext
-from fencepost.console.sessions import Session
 from fencepost.runner.management.api.routes import StdinHandler
 from tests.support import incident
 from tests.support.console import Console, console

@@ -13,10 +13,10 @@ from fencepost.doctor import collect, host
 from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import Probe
 from fencepost.main import main
-from fencepost.models.consoles import ConsoleForm
-from fencepost.process import one_machine
+from fencepost.models.status.consoles import ConsoleForm
 from fencepost.process.certificates import load_voter_tls
-from fencepost.process.console_probe import probe_console, probe_context
+from fencepost.process.dev import one_machine
+from fencepost.process.voter.console_probe import probe_console, probe_context
 
 
 @pytest.fixture

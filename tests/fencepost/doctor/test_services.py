@@ -4,7 +4,7 @@ from pathlib import Path
 
 from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import ServiceFacts
-from fencepost.process.systemd import Unit, loaded_credentials
+from fencepost.process.voter.systemd import Unit, loaded_credentials
 
 CONSOLE = Path("/etc/fencepost/console.toml")
 

@@ -135,7 +135,7 @@ async def test_resolve_takes_one_run_or_range_with_a_reason_and_forbids_inferrin
 
 
 async def test_a_list_follows_empty_pages_until_its_limit_is_filled(monkeypatch):
-    monkeypatch.setattr("fencepost.runner.checkpoint.tables.selection.MAX_EXAMINED", 2)
+    monkeypatch.setattr("fencepost.runner.checkpoint.tables.runs.selection.MAX_EXAMINED", 2)
     monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)
     voter, _ = cluster()
     insert_schedule(voter.db, spec())
@@ -359,7 +359,7 @@ async def test_the_recovery_page_is_served_as_a_resource() -> None:
 
 
 def test_voters_workers_and_other_commands_do_not_import_the_library() -> None:
-    parts = "fencepost.main, fencepost.process.runner_process, fencepost.process.worker_process"
+    parts = "fencepost.main, fencepost.process.voter.runner_process, fencepost.process.worker.worker_process"
     program = f"import sys, {parts}; print([each for each in ('mcp', 'pydantic') if each in sys.modules])"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, env=ENVIRON, check=True, cwd=os.sep)
     assert done.stdout == b"[]\n"

@@ -12,7 +12,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
 from fencepost.config.toml_file import TomlFile
 from fencepost.main import main
-from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
+from fencepost.process.worker.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.provisioning.allow_users import with_accounts
 
 NOBODY = 65534

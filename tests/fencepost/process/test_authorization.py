@@ -18,7 +18,7 @@ from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.config.files import load_node
 from fencepost.config.layout import ADMISSION_OFFSET, MANAGEMENT_OFFSET, Layout
-from fencepost.process import runner_process
+from fencepost.process.voter import runner_process
 from fencepost.provisioning import init
 from fencepost.runner import refusals
 from fencepost.runner.authorization import LISTENERS, MANAGEMENT, ROLES

@@ -16,7 +16,7 @@ from aiohttp import web
 
 from fencepost import Run, serving, task
 from fencepost.errors import InputError
-from fencepost.worker.engine.process_lock import has_holder_exited
+from fencepost.worker.engine.linux.process_lock import has_holder_exited
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.row import Consume, Reserve, StoreReceipt
 from fencepost.worker.protocol import PollReply, TaskTarget

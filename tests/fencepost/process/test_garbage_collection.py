@@ -8,12 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from fencepost.process import garbage_collection
-from fencepost.process.garbage_collection import MIDDLE_COLLECTIONS, YOUNG_OBJECTS
+from fencepost.process.voter import garbage_collection
+from fencepost.process.voter.garbage_collection import MIDDLE_COLLECTIONS, YOUNG_OBJECTS
 
 PROGRAM = """
 import gc
-from fencepost.process.garbage_collection import limit_collection_pauses
+from fencepost.process.voter.garbage_collection import limit_collection_pauses
 
 def print_examined(phase, info):
     if phase == "start":

@@ -15,7 +15,7 @@ from fencepost.doctor import collect
 from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import Probe
 from fencepost.main import main
-from fencepost.process import local_worker
+from fencepost.process.voter import local_worker
 from fencepost.provisioning.local_worker import FILE_NAME, read_pending
 from tests.support.processes import ROOT
 

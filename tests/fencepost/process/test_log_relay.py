@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from fencepost.process import log_relay
-from fencepost.process.log_relay import MAX_LINE_BYTES, LogFile, relay_logs
+from fencepost.process.dev import log_relay
+from fencepost.process.dev.log_relay import MAX_LINE_BYTES, LogFile, relay_logs
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 from structlog.testing import capture_logs
 
-from fencepost.process import worker_startup
+from fencepost.process.worker import worker_startup
 
 
 @pytest.mark.parametrize(

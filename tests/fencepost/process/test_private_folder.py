@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.errors import Failure
-from fencepost.process.one_machine import _prepare_folder
+from fencepost.process.dev.one_machine import _prepare_folder
 
 
 def test_a_new_or_existing_folder_is_private(tmp_path):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.process.dev.schedule_follower import ScheduleFollower
 from tests.support import incident
 from tests.support.deployments import Site, hourly, toml_file
 from tests.support.management import TENANT

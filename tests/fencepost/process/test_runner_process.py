@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from structlog.testing import capture_logs
 
 from fencepost.cluster.ports import PeerStatus, Status
-from fencepost.process.runner_process import LEADERLESS_S, wait_for_leader
+from fencepost.process.voter.runner_process import LEADERLESS_S, wait_for_leader
 
 VOTERS = (PeerStatus("node1", True, 0), PeerStatus("node2", True, 0), PeerStatus("node3", False, 0))
 

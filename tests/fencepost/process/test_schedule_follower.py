@@ -13,13 +13,13 @@ import pytest
 from fencepost.client.messages import Response
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import load_client
-from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
-from fencepost.process import schedule_follower
-from fencepost.process.dev_terminal import DevTerminal
-from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles, preload
+from fencepost.models.status.cluster import StatusForm, WorkersForm
+from fencepost.process.dev import schedule_follower
+from fencepost.process.dev.dev_terminal import DevTerminal
+from fencepost.process.dev.schedule_follower import ScheduleFollower, format_run, plan_toggles, preload
 from tests.support.clients import client_of
 from tests.support.required import Site, schedule
 from tests.support.responses import build, complete

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.errors import Failure
-from fencepost.process.supervised_process import MIN_UPTIME_S, SupervisedProcess
+from fencepost.process.dev.supervised_process import MIN_UPTIME_S, SupervisedProcess
 from tests.support.processes import wait_for
 
 

@@ -1,12 +1,12 @@
-"""When a worker counts as stuck or starved. tests/processes/test_worker_lifecycle.py has the real processes."""
+"""When a worker counts as stuck or starved. tests/processes/worker/test_worker_lifecycle.py has the real processes."""
 
 import asyncio
 from unittest.mock import Mock
 
 import pytest
 
-from fencepost.process import worker_health
-from fencepost.process.worker_health import HealthMonitor, Starvation
+from fencepost.process.worker import worker_health
+from fencepost.process.worker.worker_health import HealthMonitor, Starvation
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.restart_limits import find_blocked_pools
 from fencepost.worker.stuck_slots import FILE_NAME, StuckSlots, read_stuck_slots, write_stuck_slots

@@ -12,7 +12,7 @@ import structlog
 
 from fencepost.log import get_logger
 from fencepost.process.system import flush_log
-from fencepost.process.worker_logging import configure_worker_logging
+from fencepost.process.worker.worker_logging import configure_worker_logging
 from tests.support.processes import ENVIRON, HANG_S
 
 CARD = "4111111111111111"
@@ -93,7 +93,7 @@ structlog.configure(processors=[lambda _, __, event: event["event"].encode()])
 structlog.get_logger().info("charging")
 """
 START_WORKER = """
-from fencepost.process.worker_logging import configure_worker_logging
+from fencepost.process.worker.worker_logging import configure_worker_logging
 configure_worker_logging("worker1")
 structlog.contextvars.clear_contextvars()
 """
@@ -142,7 +142,7 @@ def test_the_workers_lines_take_nothing_from_a_later_configuration(lines_of):
 
 
 def test_a_structlog_with_other_internals_causes_a_warning(lines_of, monkeypatch, caplog):
-    monkeypatch.setattr("fencepost.worker.engine.integrations._logged", {})
+    monkeypatch.setattr("fencepost.worker.engine.python_tasks.integrations._logged", {})
     monkeypatch.delattr(structlog, "_config")
     (line,) = lines_of(lambda: (configure_shop(), structlog.get_logger().info("charging", card=CARD)))
     assert line == "shop: charging ****"
@@ -151,7 +151,7 @@ def test_a_structlog_with_other_internals_causes_a_warning(lines_of, monkeypatch
 
 LIST_SHARED_LOGGERS = """
 import sys
-import fencepost.process.worker_process, fencepost.process.embedded, structlog
+import fencepost.process.worker.worker_process, fencepost.process.worker.embedded, structlog
 proxy = type(structlog.get_logger())
 own = [module for name, module in sys.modules.items() if name.startswith("fencepost.")]
 print([each.__name__ for each in own if proxy in map(type, vars(each).values())])

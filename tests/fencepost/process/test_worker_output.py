@@ -1,6 +1,6 @@
 """`dev` prints what tasks write to the worker's log."""
 
-from fencepost.process.worker_output import WorkerOutput
+from fencepost.process.dev.worker_output import WorkerOutput
 
 
 def follow(log, *writes):

@@ -20,7 +20,7 @@ from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.config.layout import Layout
 from fencepost.errors import Failure
 from fencepost.provisioning import init
-from fencepost.provisioning.migrate import migrate
+from fencepost.provisioning.legacy.migrate import migrate
 from fencepost.worker.ledger.file import legacy_lineage, open_file
 from tests.upgrades.record_052dd86 import ARCHIVE
 
@@ -267,7 +267,7 @@ def test_running_voters_another_migration_and_a_full_disk_are_refused(data, monk
     with pytest.raises(Failure, match="another migration"):
         run(data)
     os.close(descriptor)
-    monkeypatch.setattr("fencepost.provisioning.migrate.free_space_probe", lambda _: lambda: 1 << 20)
+    monkeypatch.setattr("fencepost.provisioning.legacy.migrate.free_space_probe", lambda _: lambda: 1 << 20)
     with pytest.raises(Failure, match="only 1 MiB"):
         run(data)
 

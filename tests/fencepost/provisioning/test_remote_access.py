@@ -13,12 +13,12 @@ import pytest
 
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node
-from fencepost.console.guard import rejection_reason
+from fencepost.console.access.guard import rejection_reason
 from fencepost.errors import Failure
 from fencepost.main import main
-from fencepost.models.consoles import ConsoleForm
-from fencepost.process.console_probe import probe_console, probe_context
-from fencepost.process.console_watch import ConsoleWatch
+from fencepost.models.status.consoles import ConsoleForm
+from fencepost.process.voter.console_probe import probe_console, probe_context
+from fencepost.process.voter.console_watch import ConsoleWatch
 from fencepost.provisioning.console_certificate import renew_if_due
 from fencepost.provisioning.remote_access import follow_voter
 from fencepost.tls.certificate_files import CertificateFiles

@@ -22,8 +22,8 @@ from fencepost.errors import Failure
 from fencepost.main import main
 from fencepost.provisioning import data_dirs
 from fencepost.provisioning import restore as restoring
-from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.apply.recovery.freeze import current_freeze
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint, spec

@@ -18,7 +18,7 @@ from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.config.client_file import load_client
 from fencepost.config.console_file import load_console
 from fencepost.errors import Failure, InputError, Uncertain
-from fencepost.process import voter_invitations
+from fencepost.process.voter import voter_invitations
 from fencepost.provisioning.join_voter import VoterJoin
 from fencepost.tls.authority import Authority
 from tests.support.invitations import Connection, Inviter

@@ -9,7 +9,7 @@ import pytest
 from fencepost import testing
 from fencepost.main import main
 from fencepost.models.definitions import ApplyBody
-from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.process.dev.schedule_follower import ScheduleFollower
 from fencepost.schedules.validation import validate
 from tests.support import incident
 from tests.support.deployments import Site, hourly, rule, toml_file

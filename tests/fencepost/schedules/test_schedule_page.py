@@ -21,7 +21,7 @@ from fencepost.models.definitions import (
 from fencepost.models.file_keys import FILE_KEYS
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
 from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
-from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.dependants.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.limits import (
     DEFAULT_POOL_LIMIT,
     MAX_CHAIN,
@@ -36,7 +36,7 @@ from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import MAX_COPIED_DATES, Calendars
 from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import load_schedules
-from fencepost.worker.engine.record import Limits
+from fencepost.worker.engine.commands.record import Limits
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.targets import PodTarget
 

@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
-from fencepost.runner.management.api.permissions import LOCAL
+from fencepost.runner.management.api.access.permissions import LOCAL
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin.line_commands import LineCommands, LineResponse
 from fencepost.stdin.line_splitter import Line, LineDefect

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 import fencepost.testing
-from fencepost.runner.calendar import fire_times
+from fencepost.runner.calendar.cron import fire_times
 from fencepost.runner.owner import loop
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.validation import validate

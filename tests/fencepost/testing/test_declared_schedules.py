@@ -10,7 +10,7 @@ import fencepost
 from fencepost.errors import InputError
 from fencepost.main import main
 from fencepost.process.definitions import load_definitions
-from fencepost.process.loading_process import load_in_new_process
+from fencepost.process.dev.loading_process import load_in_new_process
 
 FRIDAY = datetime(2026, 1, 2, tzinfo=UTC)
 BILLING = """

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import fencepost.testing
-from fencepost.runner.management.deployment.checks import once_edits
+from fencepost.runner.management.deployment.checks.once import once_edits
 
 START = datetime(2027, 3, 18, tzinfo=UTC)  # ten days before the clocks change
 TRIGGERS = [("{} 25 * *", "month"), ("{} 28 * *", "month"), ("{} * * sun", "week"), ("{} * * *", "day")]

@@ -9,7 +9,7 @@ import pytest
 
 import fencepost
 from fencepost.main import main
-from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.process.dev.schedule_follower import ScheduleFollower
 from fencepost.runner.management.definitions.policies import IDEMPOTENT_ATTEMPTS
 from tests.support import incident
 from tests.support.deployments import Site

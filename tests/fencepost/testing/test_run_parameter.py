@@ -8,7 +8,7 @@ import pytest
 import fencepost
 from fencepost import Run
 from fencepost.worker import run_parameter
-from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.python_tasks.signature import signatures
 from fencepost.worker.errors import Unfit
 
 

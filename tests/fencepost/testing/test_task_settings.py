@@ -8,7 +8,7 @@ import fencepost
 from fencepost.commands.validate import load_sources
 from fencepost.errors import InputError
 from fencepost.main import main
-from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.process.dev.schedule_follower import ScheduleFollower
 
 JOB = {"namespace": "shop", "id": "a"}
 VALIDATE = ["validate", "--tasks", "mailer"]

@@ -16,8 +16,8 @@ import msgspec
 import pytest
 
 import fencepost
-from fencepost.client.application.task_arguments import encode_arguments
-from fencepost.client.application.text_arguments import warn_if_text
+from fencepost.client.application.encoding.task_arguments import encode_arguments
+from fencepost.client.application.encoding.text_arguments import warn_if_text
 
 PRICE = Decimal(4711)
 Color = Enum("Color", {"RED": "red"})
@@ -58,7 +58,7 @@ class Parsed:
 
 @pytest.fixture(autouse=True)
 def forget_warnings(monkeypatch):
-    monkeypatch.setattr("fencepost.client.application.text_arguments._warned", set())
+    monkeypatch.setattr("fencepost.client.application.encoding.text_arguments._warned", set())
 
 
 @pytest.fixture

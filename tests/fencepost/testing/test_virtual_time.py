@@ -19,7 +19,7 @@ import pytest
 
 import fencepost
 from fencepost import call
-from fencepost.client.application import task_arguments
+from fencepost.client.application.encoding import task_arguments
 from fencepost.testing import AsyncClient, Client, Webhook, clients
 from tests.support.once_shop import OnceShop
 from tests.support.processes import ENVIRON, ROOT

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.processes.containers.harness import ENGINES, PROGRAMS, engines_of, running_site
 from tests.support.pid_namespaces import children, in_kubelet_container
 from tests.support.processes import HANG_S, wait_for

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.processes.containers.harness import PROGRAMS, running_site
 from tests.processes.containers.test_matrix import PAUSE, wait_for_rechecks
 from tests.support.pid_namespaces import children

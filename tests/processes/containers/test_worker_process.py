@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.process.supervised_process import SupervisedProcess
-from fencepost.worker.engine import host
+from fencepost.process.dev.supervised_process import SupervisedProcess
+from fencepost.worker.engine.linux import host
 from tests.processes.containers.harness import PROGRAMS, WORKER, running_site
 from tests.support.pid_namespaces import INIT, UNSHARE, require_pid_namespaces
 from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, events, wait_for
@@ -34,8 +34,8 @@ signal.pause()
 """
 ORPHANS = """
 import asyncio, os, subprocess
-from fencepost.process import orphans
-from fencepost.worker.engine import host
+from fencepost.process.worker import orphans
+from fencepost.worker.engine.linux import host
 
 def zombies():
     return {each.pid for each in host.children(os.getpid()) if not each.alive}
@@ -99,7 +99,7 @@ def test_a_sigterm_that_the_parent_deferred_is_remembered(tmp_path):
 )
 def test_a_shell_that_keeps_sigterm_from_the_worker_is_detected(script, init, is_warned):
     require_pid_namespaces()
-    probe = "from fencepost.process.host_shutdown import is_behind_shell; print(is_behind_shell())"
+    probe = "from fencepost.process.worker.host_shutdown import is_behind_shell; print(is_behind_shell())"
     argv = [*UNSHARE, *init, "/bin/sh", "-c", script, "sh", sys.executable, "-c", probe]
     done = subprocess.run(argv, env=ENVIRON, capture_output=True, text=True, timeout=HANG_S, check=False)
     assert done.stdout.strip() == str(is_warned), done.stderr

@@ -11,7 +11,7 @@ from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Any
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine.linux import host
 from tests.processes.crash_rows.admission_proxy import AdmissionProxy
 from tests.processes.crash_rows.fork_server import start, wait_for_exit
 from tests.support.processes import HANG_S, wait_for

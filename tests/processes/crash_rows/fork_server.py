@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from fencepost.main import main
-from fencepost.worker.engine import host
+from fencepost.worker.engine.commands.keeper_pool import OwnKeeper
 from fencepost.worker.engine.engines import Engines
-from fencepost.worker.engine.keeper_pool import OwnKeeper
-from fencepost.worker.engine.webhook import Delivery
+from fencepost.worker.engine.http.webhook import Delivery
+from fencepost.worker.engine.linux import host
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.outcome import Outcome
 
@@ -35,7 +35,7 @@ def start(
     """Start `fencepost ROLE --config CONFIG`. `hook` names a hook in `HOOKS`, which creates `mark` on halting."""
     with _one_at_a_time:
         _forks.set_forkserver_preload(
-            [__name__, "fencepost.process.worker_process", "fencepost.process.runner_process"]
+            [__name__, "fencepost.process.worker.worker_process", "fencepost.process.voter.runner_process"]
         )
         process = _forks.Process(target=_run, args=(role, config, log, hook, mark, *options))
         process.start()

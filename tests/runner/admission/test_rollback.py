@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.runner.admission.service import Admission
-from fencepost.runner.checkpoint.apply.freeze import current_rollback
+from fencepost.runner.checkpoint.apply.recovery.freeze import current_rollback
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import OnEvents

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fencepost.runner.calendar import fire_times, wall
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.wall import EPOCH_ORDINAL, SEARCH_DAYS, next_matching_day
+from fencepost.runner.calendar.cron import fire_times, wall
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.wall import EPOCH_ORDINAL, SEARCH_DAYS, next_matching_day
 from fencepost.runner.schedule_spec import Cron
 from tests.explore.calendar.oracle import CronMatcher
 from tests.support.calendar import next_after

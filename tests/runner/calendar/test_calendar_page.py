@@ -9,8 +9,9 @@ import pytest
 
 from fencepost.duration import parse_duration_ms
 from fencepost.main import main
-from fencepost.runner.calendar import exclusions, plan, timing, wall
-from fencepost.runner.calendar.expression import ALIASES, MAX_CHARS, parse
+from fencepost.runner.calendar import exclusions, plan, timing
+from fencepost.runner.calendar.cron import wall
+from fencepost.runner.calendar.cron.expression import ALIASES, MAX_CHARS, parse
 from fencepost.runner.checkpoint.limits import MAX_JITTER_MS
 from fencepost.runner.schedule_spec import CatchUp, Cron
 from fencepost.schedules.schedule_file import load_schedules

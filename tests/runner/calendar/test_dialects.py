@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, parse_timestamp_ms
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fields import HOUR, MONTH, WEEKDAY, expand_field
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fields import HOUR, MONTH, WEEKDAY, expand_field
 from fencepost.runner.schedule_spec import Cron
 
 NOW_MS = 1_767_225_600_000  # Thursday, 2026-01-01

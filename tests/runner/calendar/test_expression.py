@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.runner.calendar import BadExpression, check_trigger
-from fencepost.runner.calendar.dates import month_kind_index
-from fencepost.runner.calendar.expression import MAX_CHARS, parse
+from fencepost.runner.calendar.cron.dates import month_kind_index
+from fencepost.runner.calendar.cron.expression import MAX_CHARS, parse
 from fencepost.runner.calendar.zones import names, zone
 from fencepost.runner.schedule_spec import Cron, Every
 

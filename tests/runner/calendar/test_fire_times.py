@@ -9,9 +9,9 @@ from cronsim import CronSim
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import cron_fire_times
 from fencepost.runner.calendar.dst import DstPolicy
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import cron_fire_times
 from fencepost.runner.calendar.zones import names, zone
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.explore.calendar.drawing import POLICIES, SINCE, UNTIL, disagreement

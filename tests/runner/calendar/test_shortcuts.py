@@ -9,15 +9,15 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, occurrences
 from fencepost.runner.calendar import timing as timing_module
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.fire_times import cron_fire_times, fire_times_by_period
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.due_twice import HORIZON_DAYS, find_due_twice
 from fencepost.runner.calendar.exclusions import parse_exclusions
-from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.fire_times import cron_fire_times, fire_times_by_period
 from fencepost.runner.calendar.shifting import last_day_at_risk, moved_ms
 from fencepost.runner.calendar.timing import MAX_SKIPS, BusinessDays
 from fencepost.runner.calendar.zones import zone
-from fencepost.runner.planning.replanning import _moved_by
+from fencepost.runner.planning.shift.replanning import _moved_by
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, AnyOf, Cron, Every
 from tests.explore.calendar.drawing import POLICIES
 from tests.explore.calendar.oracle import offset_transitions

@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fencepost.runner.calendar import Occurrence, Timing, occurrences, tally
+from fencepost.runner.calendar.cron.expression import parse
+from fencepost.runner.calendar.cron.wall import count_wall_times, wall_times
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.exclusions import parse_exclusions
-from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.tally import Tally, tallies
-from fencepost.runner.calendar.wall import count_wall_times, wall_times
 from fencepost.runner.schedule_spec import At, Cron, Every
 from tests.explore.calendar.drawing import POLICIES
 from tests.explore.calendar.drawing import expression as drawn

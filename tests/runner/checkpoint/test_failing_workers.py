@@ -8,8 +8,8 @@ from itertools import count
 
 import pytest
 
-from fencepost.runner.checkpoint.tables import failing_workers
-from fencepost.runner.checkpoint.tables.failures import find_failures
+from fencepost.runner.checkpoint.tables.status import failing_workers
+from fencepost.runner.checkpoint.tables.status.failures import find_failures
 from tests.support.checkpoint import owned_checkpoint
 from tests.support.inserted_rows import insert_attempt, insert_run, spec
 from tests.support.management import NOW_MS

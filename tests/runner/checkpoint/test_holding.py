@@ -6,7 +6,9 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, EndPause, SetEnabled, Trigger
-from fencepost.runner.checkpoint.tables import queries, schedule_health, set_aside
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.runs import set_aside
+from fencepost.runner.checkpoint.tables.status import schedule_health
 from fencepost.runner.schedule_spec import Retry
 from tests.support import rows
 from tests.support.checkpoint import (

@@ -4,8 +4,8 @@ import inspect
 
 import pytest
 
-from fencepost.runner.checkpoint.apply import recheck
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.rerun import recheck
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet

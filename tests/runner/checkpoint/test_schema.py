@@ -11,19 +11,13 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
-from fencepost.runner.checkpoint.tables import (
-    queries,
-    schedule_lists,
-    schema,
-    schema_upgrade,
-    slices,
-    slot_queue,
-    stalls,
-)
+from fencepost.runner.checkpoint.tables import queries, schema, schema_upgrade, slices
 from fencepost.runner.checkpoint.tables import rows as writing
+from fencepost.runner.checkpoint.tables.access.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
-from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
+from fencepost.runner.checkpoint.tables.runs import slot_queue
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.worker.protocol import CommandTarget

@@ -7,11 +7,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from fencepost.models.marks import Mark
+from fencepost.models.rerun.marks import Mark
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, LoseOp, ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import (
     REFUSED,
@@ -48,7 +48,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.run import TERMINAL, derive_status
-from fencepost.runner.checkpoint.tables import attestable, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.worker.protocol import (
     LARGEST,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from tests.support.costs import counting
 from tests.support.required import schedule, site_with
 from tests.support.undecided import lose, submit

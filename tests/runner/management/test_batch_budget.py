@@ -8,7 +8,7 @@ import pytest
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.management.api import service
-from fencepost.runner.management.api.batch_budget import BatchBudget, cost_of
+from fencepost.runner.management.api.bulk.batch_budget import BatchBudget, cost_of
 from fencepost.worker.protocol import Finish
 from tests.support.live_management import change, claim_and_admit, live_cluster
 from tests.support.management import TOKENS, decoded

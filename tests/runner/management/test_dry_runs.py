@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.apply import quota
+from fencepost.runner.checkpoint.apply.access import quota
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.tables import queries

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
@@ -297,7 +297,7 @@ async def _fail(live: LiveOwner, owner: Voter, run_id: str, status: int = 503) -
 @pytest.mark.parametrize("failed", [0, 2, 4])
 @pytest.mark.parametrize("by_cursor", [False, True])
 async def test_redelivery_splits_deliveries_that_share_a_time(failed, by_cursor, monkeypatch):
-    monkeypatch.setattr("fencepost.runner.management.api.deliveries.MAX_WAITING", 3)
+    monkeypatch.setattr("fencepost.runner.management.api.webhooks.deliveries.MAX_WAITING", 3)
     owner, _, live = live_cluster()
     hooks = [HOOK | {"name": f"hook-{n}", "every_s": 60, "retry": {"attempts": 1}} for n in range(4)]
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": hooks}, 1)

@@ -5,14 +5,14 @@ import tomllib
 import msgspec
 import pytest
 
-from fencepost.cli import change_text, run_details_text
 from fencepost.cli.output import plain
+from fencepost.cli.text import change_text, run_details_text
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.results import Result
-from fencepost.console import attestation as console
-from fencepost.models.recovery import Attested, HostAttested, IncarnationAttested
+from fencepost.console.dialogs import attestation as console
+from fencepost.models.recovery.attestations import Attested, HostAttested, IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
-from fencepost.runner.checkpoint.tables import jobs
+from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.notification_text import render
 from fencepost.runner.owner.notification_drafts import read_drafts
@@ -39,7 +39,7 @@ async def test_true_has_its_own_defaults_and_an_export_keeps_explicit_values(ide
     await site.define(payout(idempotent, **{"retry": {}, **settings}))
     await site.post("/v1/jobs", JOB | declared(idempotent) | settings)
     spec = site.row().spec
-    for stored in (spec, jobs.by_name(site.db, "demo", "job:j").spec):
+    for stored in (spec, job_rows.by_name(site.db, "demo", "job:j").spec):
         assert (stored.retry.attempts, stored.on_unknown) == expected
     assert (await site.get("/v1/schedules"))[0].get("idempotent") is idempotent
     assert (await site.get("/v1/job", namespace="demo", id="j")).get("idempotent") is idempotent

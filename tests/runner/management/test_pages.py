@@ -10,10 +10,10 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, RewindClock, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
 from fencepost.runner.checkpoint.tables import slices
-from fencepost.runner.management.api.schedule_list import ScheduleList, scan_counts
+from fencepost.runner.management.api.schedules.schedule_list import ScheduleList, scan_counts
 from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnEvents, Retry
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget, WebhookTarget
-from tests.runner.management.test_condition_monitor import HOUR_MS, MAIL, failing, submit
+from tests.runner.management.alerts.test_condition_monitor import HOUR_MS, MAIL, failing, submit
 from tests.support.clock import simulate
 from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
 from tests.support.rows import spec

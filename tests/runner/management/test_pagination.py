@@ -92,7 +92,7 @@ async def test_inserts_between_pages_do_not_shift_later_rows() -> None:
 async def test_events_continue_after_the_cursor_and_skip_rows_hidden_from_a_tenant(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.resources.events.MAX_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.access.event_routes.MAX_ROWS", 4)
     voter, _ = cluster()
     filled(voter)
     parts = await pages(voter, "/v1/events", limit="3")
@@ -227,7 +227,7 @@ async def test_runs_are_filtered_by_time_range() -> None:
 
 
 async def test_runs_are_filtered_by_worker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.MAX_ROWS", 5)
+    monkeypatch.setattr("fencepost.runner.management.api.runs.run_routes.MAX_ROWS", 5)
     voter, _ = cluster()
     filled(voter)
     for n, worker in ((1, "w1"), (2, "w2"), (7, "w1/2"), (9, "w1")):

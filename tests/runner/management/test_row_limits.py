@@ -5,15 +5,15 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 
-from fencepost.cli import status_text
 from fencepost.cli.output import plain
-from fencepost.console.run_chart import count_outcomes
-from fencepost.models.cluster import StatusForm
+from fencepost.cli.text import status_text
+from fencepost.console.panels.run_chart import count_outcomes
 from fencepost.models.runs import SpanForm
-from fencepost.runner.checkpoint.tables import history
+from fencepost.models.status.cluster import StatusForm
+from fencepost.runner.checkpoint.tables.runs import history
 from fencepost.runner.ids import run_id
-from fencepost.runner.management.api import run_totals
-from fencepost.runner.management.api.resources import runs
+from fencepost.runner.management.api.runs import run_routes
+from fencepost.runner.management.api.status import run_totals
 from fencepost.runner.management.forms import occurrence_lists
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.support.inserted_rows import insert_event, insert_run, insert_schedule, spec
@@ -55,7 +55,7 @@ async def test_capped_counts_are_shown_as_lower_bounds(monkeypatch):
 
 @pytest.mark.parametrize("events", [2, 3])
 async def test_a_run_states_that_it_has_older_events(monkeypatch, events):
-    monkeypatch.setattr(runs, "MAX_ROWS", 2)
+    monkeypatch.setattr(run_routes, "MAX_ROWS", 2)
     voter, _ = cluster()
     insert_schedule(voter.db, spec())
     insert_run(voter.db, "r1", spec(), NOW_MS)

@@ -13,10 +13,10 @@ from random import Random
 import pytest
 
 from fencepost.console.pages.runs import MAX_NEWER
-from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.process.dev.schedule_follower import ScheduleFollower
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.stopped_work import notes_on_removal
+from fencepost.runner.management.advice.outstanding.stopped_work import notes_on_removal
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support import incident
 from tests.support.console import console

@@ -3,9 +3,9 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import slices
-from fencepost.runner.checkpoint.tables.schedule_lists import ALL_BY_NAME
-from fencepost.runner.management.api import killed_processes
-from fencepost.runner.management.api.run_totals import scan_pending
+from fencepost.runner.checkpoint.tables.schedules.schedule_lists import ALL_BY_NAME
+from fencepost.runner.management.api.status import killed_processes
+from fencepost.runner.management.api.status.run_totals import scan_pending
 from tests.support.large_site import large_site, name_of
 from tests.support.management import decoded
 from tests.support.required import DAY_MS, MINUTE_MS, schedule, site_with

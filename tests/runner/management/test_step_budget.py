@@ -10,22 +10,23 @@ import pytest
 
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.apply.deployment.pruning import DELETIONS_PER_STEP
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
-from fencepost.runner.checkpoint.apply.schedules import check_apply
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.schedules.schedule_changes import check_apply
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Overdue, Pruning
-from fencepost.runner.checkpoint.tables import event_queue, queries
-from fencepost.runner.checkpoint.tables.failures import find_failures
-from fencepost.runner.checkpoint.tables.notifications import batch_of
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.alerts import event_queue
+from fencepost.runner.checkpoint.tables.alerts.notifications import batch_of
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS
+from fencepost.runner.checkpoint.tables.status.failures import find_failures
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.stopped_work import MAX_EXAMINED, notes_on, notes_on_removal
-from fencepost.runner.management.api import condition_monitor
-from fencepost.runner.management.api.probes import scan_overview
+from fencepost.runner.management.advice.outstanding.stopped_work import MAX_EXAMINED, notes_on, notes_on_removal
+from fencepost.runner.management.api.alerts import condition_monitor
 from fencepost.runner.management.api.routes import management_routes
+from fencepost.runner.management.api.status.probes import scan_overview
 from fencepost.runner.notification_text import render
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.notification_drafts import read_drafts

@@ -8,12 +8,12 @@ import pytest
 from fencepost.cluster.http.access import NamespaceScope
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.credential_ops import JoinCredential
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.checkpoint.tables import credentials
+from fencepost.runner.checkpoint.tables.access import credentials
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.worker.protocol import Finish
 from tests.support.live_management import NAME, TICK, change, claim_and_admit, key, live_cluster

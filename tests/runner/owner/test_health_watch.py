@@ -7,11 +7,11 @@ import pytest
 
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import Condition, Finding, LateSpan
-from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionKey
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
-from fencepost.runner.checkpoint.tables.alerts import OpenAlert, OpenAlerts
+from fencepost.runner.checkpoint.tables.alerts.open_alerts import OpenAlert, OpenAlerts
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.problems import CLEAR_AFTER_S, advance
 from fencepost.runner.owner.rule_alerts import PageDraft

@@ -3,7 +3,7 @@
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.waiting import read_waiting
+from fencepost.runner.checkpoint.tables.runs.waiting import read_waiting
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.runner.schedule_spec import At
 from fencepost.worker.protocol import TaskTarget

@@ -13,7 +13,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
-from fencepost.runner.checkpoint.tables.planned import Need
+from fencepost.runner.checkpoint.tables.schedules.planned import Need
 from fencepost.runner.owner.quarantine import plan_key, quarantine_key
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.next_fire_times import MAX_COMPUTED, MAX_DUE, NextFireTimes

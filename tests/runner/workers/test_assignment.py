@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable, ServedScopes
 from fencepost.runner.workers.assignment import WorkerCapacity, assign_runs
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.contact import Contact

@@ -4,12 +4,12 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
+from fencepost.runner.checkpoint.tables.runs.open_attempts import WorkerAttempts
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.failure_detector import attempts_to_check, overdue_attempt_ops, update_timers
 from fencepost.runner.workers.registry import PermitRequestSeen
-from fencepost.worker.engine.record import Limits
+from fencepost.worker.engine.commands.record import Limits
 from fencepost.worker.protocol import MAX_POLL_S
 from fencepost.worker.timing import Timing as WorkerTiming
 from tests.support.rows import attempt, contact, held

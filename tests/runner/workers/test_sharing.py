@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import WorkScope
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.schedules.planned import WorkScope
 from fencepost.runner.workers.assignment import assign_runs
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.sharing import slot_demand

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import WorkScope
+from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.schedules.planned import WorkScope
 from fencepost.runner.workers.assignment import assign_runs
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.contact import Contact

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from fencepost.runner.management.api.resources import runs
+from fencepost.runner.management.api.runs import run_routes
 from fencepost.runner.schedule_spec import EndpointSpec
 from fencepost.worker.protocol import targets
 from fencepost.worker.protocol.kinds import kind_of
@@ -62,7 +62,7 @@ def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, f
                 await trigger_run(one)
             await poll_without_claims(old)
             (run_id,) = one.log.db.execute("SELECT MIN(run_id) FROM runs WHERE state = 'Pending'").fetchone()
-            shown = runs.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet().diagnose)
+            shown = run_routes.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet().diagnose)
             assert f"supports {kind_of(target)}.{field}: upgrade Fencepost on worker w1" in shown.waits_for
 
             claim = await FakeWorker(one, "w2", "i2", "l2", slots=2, tasks=TASKS).claim()

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from fencepost.runner.management.api.resources import runs
+from fencepost.runner.management.api.runs import run_routes
 from fencepost.worker.protocol import VERSION, Reports, SlotUpdate
 from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, supported_extensions
 from tests.support.clock import simulate
@@ -25,7 +25,7 @@ def test_neither_its_polls_nor_its_slot_updates_get_it_a_claim():
                 await one.admission.reports(old.principal, Reports(VERSION, old.next_number(), [], slot_update=update))
                 await asyncio.sleep(1)  # simulated time
             assert "upgrade Fencepost" in one.runner.refused_workers()["w1"]
-            shown = runs.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet().diagnose)
+            shown = run_routes.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet().diagnose)
             assert "too old: upgrade Fencepost on w1" in shown.waits_for
 
             claim = await FakeWorker(one, "w2", "i2", "l2").claim()

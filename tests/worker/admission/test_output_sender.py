@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from fencepost.worker.admission.output_sender import OutputSender
-from fencepost.worker.engine.host import boot_id
+from fencepost.worker.engine.linux.host import boot_id
 from fencepost.worker.ledger.row import RowState
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import OutputWanted

@@ -16,14 +16,14 @@ from msgspec import UNSET
 
 import fencepost
 from fencepost.worker import task as registry
-from fencepost.worker.engine.command import command_outcome
-from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, isolated_outcome
+from fencepost.worker.engine.commands.command import command_outcome
+from fencepost.worker.engine.commands.record import Record
+from fencepost.worker.engine.isolation.isolated_tasks import IsolatedTaskEngine, isolated_outcome
+from fencepost.worker.engine.isolation.task_exit import EXIT_PERMANENT, RESULT
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
-from fencepost.worker.engine.record import Record
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.task_exit import EXIT_PERMANENT, RESULT
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.engine.task_process import REQUEST
-from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.outcome import Outcome
 from tests.support import commands
 from tests.support.tasks import submit, until

@@ -8,7 +8,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from fencepost.log import get_logger
-from fencepost.worker.engine import command
+from fencepost.worker.engine.commands import command
 from fencepost.worker.engine.output import BoundedOutput
 from tests.support.commands import engine, fifo, output, shell, submit
 from tests.support.tasks import until

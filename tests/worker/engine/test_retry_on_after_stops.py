@@ -8,9 +8,9 @@ import pytest
 
 import fencepost
 from fencepost.worker import task as registry
-from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.engine.isolation.isolated_tasks import IsolatedTaskEngine
+from fencepost.worker.engine.python_tasks.signature import signatures
+from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from tests.support import commands
 from tests.support.tasks import submit, until
 

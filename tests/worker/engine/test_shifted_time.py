@@ -8,11 +8,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.worker.engine import task_process
-from fencepost.worker.engine.command import attempt_environment
+from fencepost.worker.engine.commands.command import attempt_environment
+from fencepost.worker.engine.http.webhook_request import build_request
 from fencepost.worker.engine.pods.manifest import build_manifest
+from fencepost.worker.engine.python_tasks.task_attempt import build_run
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.task_attempt import build_run
-from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.protocol import RemoteTarget, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.targets import PodTarget
 from tests.support.fake_owner import claim

@@ -13,7 +13,7 @@ from pydantic.json_schema import SkipJsonSchema
 from typing_extensions import TypedDict
 
 from fencepost.runner.workers.task_fit import first_argument_error
-from fencepost.worker.engine.signature import BadArguments, signatures
+from fencepost.worker.engine.python_tasks.signature import BadArguments, signatures
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import TaskForm
 

@@ -8,7 +8,7 @@ import pytest
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
 from fencepost.config.toml_file import InputError
-from fencepost.process.pod_engine import check_kubernetes_client
+from fencepost.process.worker.pod_engine import check_kubernetes_client
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.pods.api import ApiError, PodApi

@@ -16,8 +16,8 @@ from typing import Any, Final, TypeVar
 import aiohttp
 import msgspec
 
+from fencepost.worker.engine.http.outgoing import describe_error, read_limited
 from fencepost.worker.engine.masking import mask_text
-from fencepost.worker.engine.outgoing import describe_error, read_limited
 from fencepost.worker.engine.pods.model import FINALIZER, GATE, Event, Metadata, Node, Pod, Resource
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.ports import Clock

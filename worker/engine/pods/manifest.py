@@ -5,7 +5,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from fencepost.worker.engine.command import attempt_environment
+from fencepost.worker.engine.commands.command import attempt_environment
 from fencepost.worker.engine.pods.model import (
     ATTEMPT_LABEL,
     FINALIZER,

@@ -13,7 +13,7 @@ from fencepost.client.messages import Steps
 from fencepost.client.results import Result
 from fencepost.models.calls import Change, Read
 from fencepost.models.jobs import BASE64_NOT_DECODED, JobForm
-from fencepost.models.outstanding import UnfinishedForm
+from fencepost.models.outstanding.outstanding_work import UnfinishedForm
 from fencepost.models.runs import ShowForm
 from fencepost.worker.task import interruptible_run
 

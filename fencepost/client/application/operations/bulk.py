@@ -17,7 +17,7 @@ from fencepost.client.application.retries import Retrier, new_key, unsettled
 from fencepost.client.messages import Steps
 from fencepost.models.bulk import BatchResult, BulkAction, ItemResult, MatchesForm, RefusalForm
 from fencepost.models.calls import Change, Read
-from fencepost.models.resolutions import UNDO, Decision
+from fencepost.models.outstanding.resolutions import UNDO, Decision
 from fencepost.models.runs import RangeForm
 
 

@@ -11,6 +11,7 @@ import msgspec
 from fencepost.client import api
 from fencepost.client.application.arguments import to_webhook_body, without_none
 from fencepost.client.application.change_warnings import log_warnings
+from fencepost.client.application.encoding.values import equals_json
 from fencepost.client.application.errors import Conflict, NotDone, OutcomeUnknown, Refused
 from fencepost.client.application.operations.base import BaseOperations, Page, Pages, read_rows
 from fencepost.client.application.options import Filters, JobOptions, WebhookOptions, filter_query
@@ -29,7 +30,6 @@ from fencepost.client.application.submissions import (
     task_job,
 )
 from fencepost.client.application.task_call import TaskCall
-from fencepost.client.application.values import equals_json
 from fencepost.client.messages import Steps
 from fencepost.models.calls import Change
 from fencepost.models.common import LOST_RESULT_CODES, JobStateName

@@ -10,7 +10,7 @@ from fencepost.client.application.operations.base import BaseOperations, Page, P
 from fencepost.client.application.options import Filters, filter_query
 from fencepost.client.application.results import PendingDecision, ResolveResult, RunChange, RunStatus, RunSummary
 from fencepost.client.messages import Steps
-from fencepost.models.resolutions import RESOLVE, Decision, ResolveBody
+from fencepost.models.outstanding.resolutions import RESOLVE, Decision, ResolveBody
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RangeForm, RerunBody, RunForm
 
 

@@ -24,6 +24,7 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.change_warnings import log_notes, log_unfinished_runs
+from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.operations.base import BaseOperations, Page, Pages, read_rows
 from fencepost.client.application.results import (
     ApplyResult,
@@ -39,12 +40,17 @@ from fencepost.client.application.schedule_options import PutScheduleOptions
 from fencepost.client.application.submission_checks import run_submission_checks
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.task_notes import task_notes
-from fencepost.client.application.values import to_json
 from fencepost.client.messages import Steps
 from fencepost.models.calls import Change
 from fencepost.models.common import ScheduleName
 from fencepost.models.definitions import Applied
-from fencepost.models.resolutions import RESOLVE_PERIOD, RESOLVE_RANGE, Decision, ResolvePeriodBody, ResolveRangeBody
+from fencepost.models.outstanding.resolutions import (
+    RESOLVE_PERIOD,
+    RESOLVE_RANGE,
+    Decision,
+    ResolvePeriodBody,
+    ResolveRangeBody,
+)
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     DELETE_SCHEDULE,

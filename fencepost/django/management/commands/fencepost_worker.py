@@ -39,7 +39,7 @@ class Command(BaseCommand):
         run_deferred_imports()
         if not registered():
             raise CommandError("no tasks found; define a @fencepost.task in the tasks.py of an installed app")
-        from fencepost.process import accounts, worker_process  # noqa: PLC0415 - cannot be imported on Windows
+        from fencepost.process.worker import accounts, worker_process  # noqa: PLC0415 - cannot be imported on Windows
 
         db.connections.close_all()  # system checks may have connected, and no task runs its queries in this thread
         try:

@@ -10,14 +10,15 @@ from msgspec import UNSET
 
 from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.apply.deployment.former_names import names_to_look_up
-from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
+from fencepost.runner.checkpoint.apply.schedules.restraints import has_progress, is_paused
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import schedule_lists, schedule_sources
-from fencepost.runner.checkpoint.tables.schedule_lists import Summary
-from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
-from fencepost.runner.checkpoint.tables.similar_schedules import ids_with_work
+from fencepost.runner.checkpoint.tables.deployment import schedule_sources
+from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup
+from fencepost.runner.checkpoint.tables.deployment.similar_schedules import ids_with_work
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules.schedule_lists import Summary
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 from fencepost.worker.protocol.unset_fields import equivalent_digests

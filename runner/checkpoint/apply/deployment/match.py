@@ -8,13 +8,13 @@ from fencepost.runner.checkpoint.apply.deployment.inventory import read_inventor
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment, name_refusal
 from fencepost.runner.checkpoint.apply.deployment.pruning import GoneNames
 from fencepost.runner.checkpoint.apply.deployment.rules import plan_deployment
-from fencepost.runner.checkpoint.apply.deployment.version5 import matching as version5
 from fencepost.runner.checkpoint.apply.deployment.waiting_work import check_waiting_work
+from fencepost.runner.checkpoint.apply.legacy import version5_matching as version5
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.tables import schedule_lists
-from fencepost.runner.checkpoint.tables.once_ids import live_owner
+from fencepost.runner.checkpoint.tables.once.once_ids import live_owner
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import ScheduleSpec
 

@@ -10,8 +10,8 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted, Withdrawal
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables.schedule_lists import Summary
-from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
+from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup
+from fencepost.runner.checkpoint.tables.schedules.schedule_lists import Summary
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec, ServedPeriod
 
 FORMER_NAME: Final = "former_name"

@@ -11,9 +11,9 @@ from fencepost.models.common import Source
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import schedule_lists
-from fencepost.runner.checkpoint.tables.schedule_lists import Summary
-from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup, group_of
+from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup, group_of
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules.schedule_lists import Summary
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, AppliedBy, FullName, ScheduleSpec
 from fencepost.runner.target_fields import work_of

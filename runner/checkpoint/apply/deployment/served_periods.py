@@ -1,4 +1,4 @@
-"""Updates the periods that earlier definitions of a schedule have served; `tables.surplus` reads them."""
+"""Updates the periods that earlier definitions of a schedule have served; `tables.deployment.surplus` reads them."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Review
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import ScheduleSpec, ServedPeriod
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 
 

@@ -5,13 +5,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from fencepost.models.definitions import Caution
+from fencepost.runner.checkpoint.apply.dependants.dependency_edits import may_leave_skips, read_handover, scheduled_ms
 from fencepost.runner.checkpoint.apply.deployment import upstreams
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment, strict_refusal
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import may_leave_skips, read_handover, scheduled_ms
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec

@@ -13,7 +13,7 @@ from fencepost.models.once import Once
 from fencepost.runner.checkpoint.apply.once.local_days import day_at
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.once import decode_stamp
-from fencepost.runner.checkpoint.tables import period_records
+from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.transaction import ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date
 

@@ -20,8 +20,9 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
-from fencepost.runner.checkpoint.tables import coverage, period_records
+from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates
 from fencepost.runner.schedule_spec import After

@@ -10,19 +10,21 @@ from typing import NamedTuple
 
 from fencepost.models.common import Launch
 from fencepost.models.once import UPSTREAM_SETTLED
-from fencepost.runner.checkpoint.apply import outstanding
-from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
-from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import all_copies, record_for_required
-from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.dependants.inherited_skips import all_copies, record_for_required
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
+from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
+from fencepost.runner.checkpoint.apply.rerun.follow_edit import trigger_values
+from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.checkpoint.tables import coverage, nearby_runs, queries
-from fencepost.runner.checkpoint.tables.nearby_runs import MAX_SUMMARIES
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.rerun import nearby_runs
+from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_SUMMARIES
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates, times_in_any_zone
 
@@ -67,7 +69,7 @@ def _wait_again(commit: Commit, run: Run, at_ms: int) -> None:
         skip = commit.cache.skip_at(dependant.schedule_id, at_ms)
         if skip is None or skip.reason != UPSTREAM_SETTLED or skip.resolution is not None:
             continue
-        outstanding.release_skip(commit, dependant, skip)  # or the new skip would inherit its mark
+        outstanding_marks.release_skip(commit, dependant, skip)  # or the new skip would inherit its mark
         commit.cache.drop_skip(commit.cache.skip_at(dependant.schedule_id, at_ms) or skip)
         insert_skip(commit, dependant, (at_ms, at_ms, 1), NOT_SUCCEEDED, run.run_id)
 
@@ -96,13 +98,13 @@ def _decide(commit: Commit, dependant: Schedule, waiting: Run | SkipRange | None
         _close(commit, dependant, waiting)
     elif _has_manual_success(commit, dependant, settled.period):
         if waiting is not None:
-            outstanding.release_skip(commit, dependant, waiting)
+            outstanding_marks.release_skip(commit, dependant, waiting)
         _follow(commit, dependant, settled)  # that run has started no dependants either
     elif not dependant.enabled:
         return  # like any occurrence that was missing before a pause, it stays as it is
     elif (unrun := next((each for each in others if _can_be_backfilled(commit, dependant, each)), None)) is not None:
         # With two occurrences that a backfill runs, the period could get both.
-        outstanding.mark_record(commit, dependant, unrun)
+        outstanding_marks.mark_record(commit, dependant, unrun)
         if commit.has(Feature.ONCE_ACROSS_EDITS):
             record_for_required(commit, dependant, _time_of(unrun))
         _close(commit, dependant, waiting)
@@ -161,8 +163,8 @@ def _close(commit: Commit, dependant: Schedule, waiting: SkipRange | None) -> No
         return
     for copy in list(all_copies(commit, dependant, waiting)):
         (schedule,) = commit.cache.load_schedules([copy.schedule_id])
-        outstanding.release_skip(commit, schedule, copy)
-    outstanding.release_skip(commit, dependant, waiting)
+        outstanding_marks.release_skip(commit, schedule, copy)
+    outstanding_marks.release_skip(commit, dependant, waiting)
 
 
 def _replace_with_outstanding(commit: Commit, dependant: Schedule, waiting: SkipRange | None, at_ms: int) -> None:
@@ -172,4 +174,4 @@ def _replace_with_outstanding(commit: Commit, dependant: Schedule, waiting: Skip
     insert_skip(commit, dependant, (at_ms, at_ms, 1), UPSTREAM_SETTLED, awaits_kept=True)
     skip = commit.cache.skip_at(dependant.schedule_id, at_ms)
     assert skip is not None, "it was stored a moment ago"
-    outstanding.mark_record(commit, dependant, skip)
+    outstanding_marks.mark_record(commit, dependant, skip)

@@ -7,12 +7,13 @@ from fencepost.runner.checkpoint.apply.once import adoption
 from fencepost.runner.checkpoint.apply.once.adopted_successes import Source
 from fencepost.runner.checkpoint.apply.once.local_days import is_pin_of
 from fencepost.runner.checkpoint.apply.once.replaced import replaced_after_edit
-from fencepost.runner.checkpoint.apply.write_schedules import Edit
+from fencepost.runner.checkpoint.apply.schedules.write_schedules import Edit
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.once import History
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 

@@ -7,11 +7,12 @@ and `resolve --undo` reopens it.
 from typing import Final
 
 from fencepost.models.facts import Fact
-from fencepost.models.resolutions import DONE
-from fencepost.runner.checkpoint.apply import recheck, resolve
-from fencepost.runner.checkpoint.apply.follow_edit import trigger_values
+from fencepost.models.outstanding.resolutions import DONE
 from fencepost.runner.checkpoint.apply.once import holders
-from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.apply.outstanding import resolve
+from fencepost.runner.checkpoint.apply.rerun import recheck
+from fencepost.runner.checkpoint.apply.rerun.follow_edit import trigger_values
+from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.records import AttemptState, Resolution, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of

@@ -11,7 +11,9 @@ from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, was_left_out
 from fencepost.runner.checkpoint.states.once import Holding, Stamp
-from fencepost.runner.checkpoint.tables import coverage, period_records, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.once import period_records
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import local_date, period_dates
 from fencepost.runner.params import default_target

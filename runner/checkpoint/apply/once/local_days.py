@@ -16,7 +16,9 @@ from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RETIMED, coverage_of
 from fencepost.runner.checkpoint.states.once import named_ms
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
-from fencepost.runner.checkpoint.tables import coverage, events, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import events
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.local_dates import local_date

@@ -10,16 +10,17 @@ from msgspec import json
 from msgspec.structs import replace
 
 from fencepost.models.once import PERIOD_OMITTED
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.once import holders, skips
 from fencepost.runner.checkpoint.apply.once.local_days import LocalDay, day_at, day_of_run
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
-from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant
+from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.runs.write_run import insert_run
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import was_left_out
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 from fencepost.runner.schedule_spec import Omission

@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 
-from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import mark_if_required, record_for_required
-from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.dependants.inherited_skips import mark_if_required, record_for_required
 from fencepost.runner.checkpoint.apply.once import omissions, recording
-from fencepost.runner.checkpoint.apply.write_schedules import Edit
+from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.schedules.write_schedules import Edit
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Schedule

@@ -6,7 +6,7 @@ from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD
 from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.apply.once.holders import current_stamp, has_records, holding_for
-from fencepost.runner.checkpoint.apply.write_run import history_of, write_transition
+from fencepost.runner.checkpoint.apply.runs.write_run import history_of, write_transition
 from fencepost.runner.checkpoint.records import BACKFILLED, Run
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states import run as run_states

@@ -20,7 +20,8 @@ from fencepost.runner.checkpoint.states.occurrence import PRUNED, RESTORED
 from fencepost.runner.checkpoint.states.once import PeriodRecord, Role, Stamp
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.checkpoint.tables import coverage, period_records
+from fencepost.runner.checkpoint.tables.once import period_records
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, period_dates
 

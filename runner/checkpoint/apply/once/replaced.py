@@ -12,7 +12,9 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.once import Replaced
-from fencepost.runner.checkpoint.tables import nearby_runs, period_records, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.once import period_records
+from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.schedule_spec import ScheduleSpec

@@ -6,13 +6,15 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.expired import ExpiredHistory
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
 from fencepost.runner.checkpoint.apply.once import recording
+from fencepost.runner.checkpoint.apply.runs.expired import ExpiredHistory
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.once import PeriodRecord, Stamp
-from fencepost.runner.checkpoint.tables import events, period_records, revisions
+from fencepost.runner.checkpoint.tables.access import events
+from fencepost.runner.checkpoint.tables.once import period_records
+from fencepost.runner.checkpoint.tables.rerun import revisions
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 

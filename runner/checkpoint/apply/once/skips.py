@@ -6,18 +6,19 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
-from fencepost.runner.checkpoint.apply import outstanding
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms, offset_of_left_out_s
-from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
+from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.runs.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED, RETIMED, UNKNOWN_TIMES, coverage_of
 from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord, Stamp
-from fencepost.runner.checkpoint.tables import coverage, period_records
+from fencepost.runner.checkpoint.tables.once import period_records
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 
@@ -162,7 +163,7 @@ def _judge(commit: Commit, run: Run) -> None:
     if judged.is_uncounted and _replaces_occurrence(judgement, holding, run):
         _count_toward_max_runs(commit, run)
         judged = replace(judged, is_uncounted=False)
-    marked = outstanding.marked_period_skip(commit, rules.with_stamp(run, judged), judgement.verdict)
+    marked = outstanding_marks.marked_period_skip(commit, rules.with_stamp(run, judged), judgement.verdict)
     if marked != run:
         commit.cache.put_run(marked)
         commit.mark_changed(f"run:{run.run_id}")

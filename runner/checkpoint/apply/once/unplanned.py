@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import record_for_required
+from fencepost.runner.checkpoint.apply.dependants.inherited_skips import record_for_required
 from fencepost.runner.checkpoint.apply.once import holders, skips
 from fencepost.runner.checkpoint.apply.once.local_days import day_at
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -18,7 +18,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DISABLED, coverage_of
 from fencepost.runner.checkpoint.states.once import PeriodRecord, named_ms
-from fencepost.runner.checkpoint.tables import coverage, once_ids, period_records, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.once import once_ids, period_records
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates, local_date, period_dates, times_in_any_zone
 

@@ -3,13 +3,13 @@
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply import notifications
-from fencepost.runner.checkpoint.apply.admission import decide_permit, with_utc_offset
+from fencepost.runner.checkpoint.apply.alerts import notifications
 from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
+from fencepost.runner.checkpoint.apply.runs.admission import decide_permit, with_utc_offset
+from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.apply.short_path import periods
-from fencepost.runner.checkpoint.apply.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -17,7 +17,8 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
-from fencepost.runner.checkpoint.tables import routine_events, surplus
+from fencepost.runner.checkpoint.tables.access import routine_events
+from fencepost.runner.checkpoint.tables.deployment import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.worker.protocol import Accept, Acceptance, Finish

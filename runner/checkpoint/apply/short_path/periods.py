@@ -5,7 +5,7 @@ from typing import Final
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.once import Stamp, decode_stamp, ref_of
-from fencepost.runner.checkpoint.tables import period_records
+from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import local_date
 

@@ -1,21 +1,21 @@
 """The short path of a plan that creates one run, which can start at once.
 
-The general path in `apply/new_runs/materialise.py` takes every plan that needs a further decision or a further row.
+The general path in `apply/runs/materialise.py` takes every plan that needs a further decision or a further row.
 """
 
 from operator import lt
 
-from fencepost.runner.checkpoint.apply.new_runs.materialise import buffer_skip, refusal_reason
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.once.holders import has_records
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
-from fencepost.runner.checkpoint.apply.overlap import ALLOW, concurrency_limit
+from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant
+from fencepost.runner.checkpoint.apply.runs.materialise import buffer_skip, refusal_reason
+from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.runs.overlap import ALLOW, concurrency_limit
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.once import stamp_of
-from fencepost.runner.checkpoint.tables import routine_events
-from fencepost.runner.checkpoint.tables.surplus import may_be_surplus
+from fencepost.runner.checkpoint.tables.access import routine_events
+from fencepost.runner.checkpoint.tables.deployment.surplus import may_be_surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 

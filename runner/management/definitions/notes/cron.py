@@ -5,8 +5,8 @@ from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from fencepost.runner.calendar import Timing
-from fencepost.runner.calendar.expression import matches_either_day_field, parse, split_fields
-from fencepost.runner.calendar.months import Month, selected_months
+from fencepost.runner.calendar.cron.expression import matches_either_day_field, parse, split_fields
+from fencepost.runner.calendar.cron.months import Month, selected_months
 from fencepost.runner.management.definitions.notes.coming_year import MONTHS, local_date, split_triggers
 from fencepost.runner.management.definitions.notes.month_days import describe_lost_runs
 from fencepost.runner.schedule_spec import Cron

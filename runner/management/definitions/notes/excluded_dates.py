@@ -8,9 +8,9 @@ from msgspec import UNSET
 
 from fencepost.manual import cite
 from fencepost.runner.calendar import Timing
+from fencepost.runner.calendar.cron.months import selected_months
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
-from fencepost.runner.calendar.months import selected_months
-from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.management.definitions.notes.coming_year import (
     MONTHS,
     ComingYear,

@@ -6,9 +6,9 @@ from itertools import pairwise
 from typing import Final
 
 from fencepost.runner.calendar import BadExpression, Timing
+from fencepost.runner.calendar.cron.expression import parse, split_fields
 from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
-from fencepost.runner.calendar.expression import parse, split_fields
 from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.notes.coming_year import UpcomingRuns

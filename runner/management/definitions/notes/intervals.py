@@ -4,8 +4,8 @@ from collections.abc import Generator
 from typing import Final
 
 from fencepost.runner.calendar import Timing, next_occurrence
-from fencepost.runner.calendar.fire_times import LAST_S, offset_s
-from fencepost.runner.calendar.wall import DAY_S
+from fencepost.runner.calendar.cron.fire_times import LAST_S, offset_s
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.management.definitions.notes.coming_year import local_date, split_triggers
 from fencepost.runner.schedule_spec import Every, counts_from_apply
 

@@ -6,10 +6,10 @@ from functools import lru_cache
 from typing import Final
 
 from fencepost.runner.calendar import Timing
-from fencepost.runner.calendar.dates import MAX_MONTH_DAYS, month_kind_index
-from fencepost.runner.calendar.expression import parse, split_fields
-from fencepost.runner.calendar.fire_times import LAST_S
-from fencepost.runner.calendar.months import Month, selected_months
+from fencepost.runner.calendar.cron.dates import MAX_MONTH_DAYS, month_kind_index
+from fencepost.runner.calendar.cron.expression import parse, split_fields
+from fencepost.runner.calendar.cron.fire_times import LAST_S
+from fencepost.runner.calendar.cron.months import Month, selected_months
 from fencepost.runner.management.definitions.notes.coming_year import local_date, midnight_ms, split_triggers
 from fencepost.runner.schedule_spec import Cron, at_times
 

@@ -7,8 +7,8 @@ from typing import Final
 
 from fencepost.models.wording import abbreviate
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
+from fencepost.runner.calendar.cron.fire_times import LAST_S
 from fencepost.runner.calendar.exclusions import WeeklyWindow, parse_exclusion
-from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.management.definitions.notes import cron, excluded_dates, expect, intervals, shell_syntax
 from fencepost.runner.schedule_spec import At, FullName, Manual, ScheduleSpec
 from fencepost.worker.protocol import KILLED_EXIT_CODES

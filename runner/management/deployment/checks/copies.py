@@ -22,8 +22,9 @@ from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
-from fencepost.runner.checkpoint.tables.similar_schedules import find_similar_ids
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.deployment.similar_schedules import find_similar_ids
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.deployment.context import Context

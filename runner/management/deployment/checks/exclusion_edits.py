@@ -11,10 +11,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
+from fencepost.runner.calendar.cron.fire_times import offset_s
+from fencepost.runner.calendar.cron.wall import DAY_S, EPOCH_ORDINAL
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions, differences
-from fencepost.runner.calendar.fire_times import offset_s
-from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL
-from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import ScheduleSpec

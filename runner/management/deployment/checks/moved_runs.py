@@ -8,11 +8,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from fencepost.runner.calendar import BadExpression, next_run
+from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.periods import unbounded
 from fencepost.runner.calendar.retiming import History, Repeat, compare_calendars, last_occurrence_ms
-from fencepost.runner.calendar.wall import DAY_S
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
-from fencepost.runner.checkpoint.tables import coverage, predecessors, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.dependants import predecessors
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.management.deployment.checks.retiming import Retiming, find_repeat, finding_of
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Finding

@@ -11,8 +11,9 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS, groups_of, may_delete, pruned_groups
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import schedule_lists, schedule_sources
-from fencepost.runner.checkpoint.tables.schedule_sources import SourceGroup
+from fencepost.runner.checkpoint.tables.deployment import schedule_sources
+from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.deployment.checks.times import has_ended
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding

@@ -12,8 +12,8 @@ from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import schedule_lists
-from fencepost.runner.checkpoint.tables.similar_schedules import find_namesakes, find_payment_elsewhere
+from fencepost.runner.checkpoint.tables.deployment.similar_schedules import find_namesakes, find_payment_elsewhere
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.deployment.checks.times import has_ended
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings

@@ -10,13 +10,14 @@ from collections.abc import Collection, Iterator
 from fencepost.models.common import Launch
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times
-from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import new_past_times
+from fencepost.runner.checkpoint.apply.schedules.schedule_changes import check_repeated_one_shot
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import classify_run, is_pruned
 from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.context import Context

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from fencepost.runner.checkpoint.tables import predecessors
+from fencepost.runner.checkpoint.tables.dependants import predecessors
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.schedule_spec import After, ScheduleSpec, changed_keys

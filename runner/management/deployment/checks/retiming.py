@@ -28,8 +28,8 @@ from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
 from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -37,9 +37,10 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.surplus import (
+from fencepost.runner.management.advice.outstanding.surplus import (
     counts_as_run,
     dated_occurrence,
     latest_earlier_run,
@@ -56,8 +57,8 @@ from fencepost.runner.management.deployment.checks.surplus import (
 from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
-from fencepost.runner.planning.moves import Placed
-from fencepost.runner.planning.replanning import taken_until_ms
+from fencepost.runner.planning.shift.moves import Placed
+from fencepost.runner.planning.shift.replanning import taken_until_ms
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, FullName, ScheduleSpec, ServedPeriod
 
 _UpstreamChange: TypeAlias = Literal["renamed", "replaced"]

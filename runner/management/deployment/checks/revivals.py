@@ -10,19 +10,20 @@ from msgspec.structs import replace
 from fencepost.models.common import ActionForm
 from fencepost.runner.calendar import BadExpression, next_run, timing_of
 from fencepost.runner.calendar.retiming import last_occurrence_ms
+from fencepost.runner.checkpoint.apply.dependants.dependency_edits import missed_successes, scheduled_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, scheduled_ms
-from fencepost.runner.checkpoint.apply.write_schedules import pause_after
+from fencepost.runner.checkpoint.apply.schedules.write_schedules import pause_after
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.tables import coverage, predecessors
+from fencepost.runner.checkpoint.tables.dependants import predecessors
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.checks.retiming import gap_of_revival, read_retiming
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
-from fencepost.runner.planning.replanning import replan
+from fencepost.runner.planning.shift.replanning import replan
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 _LAST_DELETION: Final = "SELECT at_ms, json_extract(fact, '$.reason') FROM events WHERE op = 'delete' AND why = ? ORDER BY at_ms DESC LIMIT 1"

@@ -11,7 +11,7 @@ from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Span, Unit, nominal_times, per_of, unbounded, unit_of
 from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.calendar.shifting import moved_ms
-from fencepost.runner.checkpoint.apply.surplus_holders import judge, read_holders, stored_work_key, work_key
+from fencepost.runner.checkpoint.apply.deployment.surplus_holders import judge, read_holders, stored_work_key, work_key
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Schedule
@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.states.once import VERDICTS, Verdict
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.local_dates import period_dates
-from fencepost.runner.management.deployment.checks.once_edits import onces_of
+from fencepost.runner.management.deployment.checks.once.once_edits import onces_of
 from fencepost.runner.management.deployment.checks.retiming import Retiming, RetimingReview
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context

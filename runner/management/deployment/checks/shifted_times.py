@@ -14,19 +14,19 @@ from msgspec.structs import replace
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
 from fencepost.runner.calendar.shifting import is_excluded, last_day_at_risk, local_day, moved_ms
-from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RETIMED, has_same_times
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.once_evidence import once_decides
+from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
-from fencepost.runner.planning.moves import Placed, place
-from fencepost.runner.planning.pauses import is_paused, unexcused
-from fencepost.runner.planning.replanning import replan
+from fencepost.runner.planning.shift.moves import Placed, place
+from fencepost.runner.planning.shift.pauses import is_paused, unexcused
+from fencepost.runner.planning.shift.replanning import replan
 from fencepost.runner.schedule_spec import LATENESS_MS, MAX_MOVE_MS, Moves, ScheduleSpec, max_lateness_ms
 
 _MAX_NAMED: Final = 3

@@ -5,10 +5,11 @@ from collections.abc import Container, Iterator
 from fencepost.models.wording import abbreviate
 from fencepost.runner.checkpoint.apply.deployment.former_names import owner_after, source_of
 from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
-from fencepost.runner.checkpoint.apply.write_schedules import pause_after
+from fencepost.runner.checkpoint.apply.schedules.write_schedules import pause_after
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.checkpoint.tables import outstanding, schedule_lists
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
+from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, group_findings
 from fencepost.runner.management.deployment.ownership import describe_source, own_sources
@@ -69,8 +70,12 @@ def check_outstanding_work(context: Context) -> Iterator[Finding]:
     for spec in context.op.schedules:
         stored = context.plan.rows.get(spec.full_name)
         is_retimed = stored is not None and stored.has_kept_work and not has_same_times(spec, stored)
-        if stored is not None and is_retimed and outstanding.has_long_range(db, spec.namespace, stored.schedule_id):
+        if (
+            stored is not None
+            and is_retimed
+            and outstanding_rows.has_long_range(db, spec.namespace, stored.schedule_id)
+        ):
             yield Finding(Code.OUTSTANDING_RETIMED, spec.qualified_name)
     for row in context.plan.removed:
-        if count := outstanding.count_of_work(db, row.spec.namespace, row.schedule_id):
+        if count := outstanding_rows.count_of_work(db, row.spec.namespace, row.schedule_id):
             yield Finding(Code.OUTSTANDING_DELETED, row.spec.qualified_name, {"count": count})

@@ -14,9 +14,10 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
 from fencepost.runner.checkpoint.states.once import Holding
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import period_records, queries
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.local_dates import period_dates
-from fencepost.runner.management.deployment.checks.once_chains import calendar_after_apply
+from fencepost.runner.management.deployment.checks.once.once_chains import calendar_after_apply
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, Times

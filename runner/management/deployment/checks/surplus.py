@@ -15,11 +15,15 @@ from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.checkpoint.tables import coverage
-from fencepost.runner.checkpoint.tables.surplus import MAX_FORMER_IDS, last_manual_run_ms, last_possible_run_ms
+from fencepost.runner.checkpoint.tables.deployment.surplus import (
+    MAX_FORMER_IDS,
+    last_manual_run_ms,
+    last_possible_run_ms,
+)
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.manual_params import has_default_params
-from fencepost.runner.management.advice.other_work import OtherWork, find_other_work
+from fencepost.runner.management.advice.outstanding.other_work import OtherWork, find_other_work
+from fencepost.runner.management.advice.rerun.manual_params import has_default_params
 from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms.due_times import scheduled_now_ms
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, ServedPeriod

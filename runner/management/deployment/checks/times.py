@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
-from fencepost.runner.checkpoint.apply.new_runs import first_watermark
+from fencepost.runner.checkpoint.apply.schedules import first_watermark
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp

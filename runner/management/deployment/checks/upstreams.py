@@ -10,15 +10,15 @@ from collections.abc import Iterator
 
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression
+from fencepost.runner.checkpoint.apply.dependants.dependency_edits import missed_successes, read_handover, scheduled_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream
 from fencepost.runner.checkpoint.apply.deployment.waiting_work import find_dependency_edits
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import missed_successes, read_handover, scheduled_ms
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
+from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.context import Context

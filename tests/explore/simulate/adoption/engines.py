@@ -41,7 +41,7 @@ class CheckedPodEngine(pod_engine.PodEngine):
     def __init__(self, process: "WorkerProcess") -> None:
         self._process, world = process, process.world
         super().__init__(
-            SimulatedPodApi(world.kubernetes, process.life, process.random),
+            SimulatedPodApi(world.kubernetes, process.lifetime, process.random),
             [AllowRule("*", "jobs", ["default"])],
             ledger_id=process.ledger.id,
             data_dir=process.folder,
@@ -52,7 +52,7 @@ class CheckedPodEngine(pod_engine.PodEngine):
     async def submit(self, capability: LaunchCapability, claim: Claim) -> PodJob:
         process, key = self._process, (claim.binding.run_id, claim.binding.attempt)
         process.world.checker.submitted(process.host_name, claim, process.ledger.row(*key).token)
-        process.world.kubernetes.claims[key] = claim, process.life
+        process.world.kubernetes.claims[key] = claim, process.lifetime
         return await super().submit(capability, claim)
 
     def _register_job(self, *args: Any) -> PodJob:
@@ -80,6 +80,6 @@ class SimulatedService(SimulatedEngine):
 
 def engines_with_pods(process: "WorkerProcess") -> tuple[Engines, CheckedPodEngine]:
     world, pods = process.world, CheckedPodEngine(process)
-    remote = SimulatedService(world, world.kubernetes.machine, process.life)
-    local = SimulatedEngine(world, process.machine, process.life)
+    remote = SimulatedService(world, world.kubernetes.machine, process.lifetime)
+    local = SimulatedEngine(world, process.machine, process.lifetime)
     return Engines(local, {"webhook": local, "pod": pods, "remote": remote}), pods

@@ -15,7 +15,7 @@ from fencepost.worker.engine.pods.manifest import attempt_of
 from fencepost.worker.engine.pods.model import ContainerState, ContainerStatus, Pod, StateDetail, Status
 from fencepost.worker.protocol import Claim
 from tests.explore.simulate.engine import Key, Machine, Work
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 from tests.promises import ENDED
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class Kubernetes:
         self.pods: dict[str, Pod] = {}
         self.events: list[tuple[str, Pod]] = []
         self.changed = asyncio.Event()
-        self.claims: dict[Key, tuple[Claim, Incarnation]] = {}
+        self.claims: dict[Key, tuple[Claim, Lifetime]] = {}
         machine.on_exit = self._on_exit
 
     def _store(self, pod: Pod, event: str = "MODIFIED", **metadata: Any) -> Pod:
@@ -69,11 +69,13 @@ class Kubernetes:
             raise ApiError("already exists", 409)
         return self._store(pod, "ADDED", uid=f"uid{len(self.events)}", generation=1)
 
-    def lift_gate(self, pod: Pod, life: Incarnation) -> None:
+    def lift_gate(self, pod: Pod, lifetime: Lifetime) -> None:
         """Start the job at once, unless the pod is deleted. Only the incarnation with the permit may ask."""
         pod, key = self._current(pod), attempt_of(pod)
         claim, creator = self.claims[key]
-        self._world.checker.expect(life is creator, f"invariant 2: {key} is released by a worker without its permit")
+        self._world.checker.expect(
+            lifetime is creator, f"invariant 2: {key} is released by a worker without its permit"
+        )
         if pod.is_gated and not pod.is_deleted:
             self._world.checker.expect(key not in self.machine.works, f"invariant 2: {key} gets a second pod")
             random = Random(f"{self._world.plan.seed} {claim.schedule} {claim.binding.occurrence} {key[1]}")
@@ -139,8 +141,8 @@ class Kubernetes:
 class SimulatedPodApi:
     """One worker incarnation's `PodApi`. Each request and response takes a moment, in which others can act."""
 
-    def __init__(self, kubernetes: Kubernetes, life: Incarnation, random: Random) -> None:
-        self._kubernetes, self._life, self._random = kubernetes, life, random
+    def __init__(self, kubernetes: Kubernetes, lifetime: Lifetime, random: Random) -> None:
+        self._kubernetes, self._lifetime, self._random = kubernetes, lifetime, random
 
     async def _request(self, act: Callable[..., Any], *args: Any) -> Any:
         await asyncio.sleep(0.03 * self._random.random())
@@ -156,7 +158,7 @@ class SimulatedPodApi:
         return await self._request(self._kubernetes.pods.get, name)
 
     async def lift_gate(self, pod: Pod) -> None:
-        await self._request(self._kubernetes.lift_gate, pod, self._life)
+        await self._request(self._kubernetes.lift_gate, pod, self._lifetime)
 
     async def delete_if_unchanged(self, pod: Pod) -> None:
         await self._request(self._kubernetes.delete_if_unchanged, pod)

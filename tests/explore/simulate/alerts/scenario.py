@@ -10,7 +10,7 @@ from msgspec import structs
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.condition_monitor import monitor_conditions
+from fencepost.runner.management.api.alerts.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Accept, Interruption, PollReply, Quiet, WebhookTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.explore.simulate.alerts import bodies

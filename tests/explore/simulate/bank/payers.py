@@ -5,7 +5,7 @@ from collections import defaultdict
 
 from tests.explore.simulate.bank.accounts import Bank
 from tests.explore.simulate.bank.charges import FORBIDS_REPEAT, KILLS_WORKER, Charge, Declined
-from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.loop import LIFETIME
 from tests.explore.simulate.operations.scenario import NAMESPACE, STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
 
@@ -35,7 +35,7 @@ class Payers:
         self._runs[name].add(execution.run_id)
         self._check_suspect(execution)
         if Charge(*execution.behaviour).ending == KILLS_WORKER:
-            self.hosts[INCARNATION.get().name].crash_after(CRASH_AFTER_S)
+            self.hosts[LIFETIME.get().name].crash_after(CRASH_AFTER_S)
         self._check_retry(occurrence, declared)
         is_forbidden = self._current.get(name) is False
         is_forbidden |= FORBIDS_REPEAT.get()
@@ -48,10 +48,10 @@ class Payers:
         if [each.end for each in self._bank.since_request(execution.token)[-2:]] != ["killed", "killed"]:
             return
         self.oracle.counts["bank: launches after two losses"] += 1
-        other = self._suspects.get(INCARNATION.get())
+        other = self._suspects.get(LIFETIME.get())
         is_alone = other is None or other.end is not None or self._closed.get(other.token) == "restored"
         self.oracle.require(is_alone, f"{execution.token} was lost twice, and runs beside another such run")
-        self._suspects[INCARNATION.get()] = execution
+        self._suspects[LIFETIME.get()] = execution
 
     def _check_retry(self, occurrence, declared):
         payer, earlier = self._payers[occurrence[0]], self._bank.since_request(occurrence)

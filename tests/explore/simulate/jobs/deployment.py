@@ -10,7 +10,7 @@ from fencepost.runner.settings import Timing
 from tests.explore.simulate.idle_slots import CALM_AFTER_S, watch_idle_slots
 from tests.explore.simulate.jobs.work import Application
 from tests.explore.simulate.jobs.worker_host import WorkerHost, deterministic_engines
-from tests.explore.simulate.loop import Incarnation, Loop, Task, close_tasks
+from tests.explore.simulate.loop import Lifetime, Loop, Task, close_tasks
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.scenario import NAMESPACE, STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
@@ -33,7 +33,7 @@ class Deployment:
 
     def __init__(self, plan):
         self.plan, self.violations, self.transcript, self.hosts = plan, [], [], {}
-        self.life = Incarnation("cluster")
+        self.lifetime = Lifetime("cluster")
 
     def run(self):
         Task.serials, loop = count(), Loop()
@@ -41,13 +41,13 @@ class Deployment:
         with deterministic_engines(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
             self.home = Path(home)
             try:
-                loop.run_until_complete(loop.spawn(self.life, self._run()))
+                loop.run_until_complete(loop.spawn(self.lifetime, self._run()))
             except Exception:  # noqa: BLE001 - a crash is a finding, and its plan must be saved
                 self.violations.append(f"crashed: {traceback.format_exc()}")
             for host in self.hosts.values():
                 host.kill()
-            for life in (self.life, *(life for host in self.hosts.values() for life in host.lives)):
-                close_tasks(life)
+            for lifetime in (self.lifetime, *(lifetime for host in self.hosts.values() for lifetime in host.lifetimes)):
+                close_tasks(lifetime)
             loop.close()
         return self
 

@@ -15,7 +15,7 @@ from fencepost.worker.task import CURRENT_TRACKER, PermanentError
 from fencepost.worker.task_policy import RetryLater, TaskPolicy
 from tests.explore.simulate.bank import charges
 from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution
-from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.loop import LIFETIME
 
 STEP_S = 5
 STEPS = 4
@@ -232,18 +232,18 @@ class Application:
             raise aiohttp.ServerDisconnectedError
         return _Response(status)
 
-    def interrupt_at(self, life, at_s):
+    def interrupt_at(self, lifetime, at_s):
         """Note when a draining worker process will ask its work to stop."""
-        for execution, its_life in self._running.items():
-            if its_life is life:
+        for execution, its_lifetime in self._running.items():
+            if its_lifetime is lifetime:
                 execution.shutdown_s = at_s
 
-    def kill(self, life, task_end="killed"):
+    def kill(self, lifetime, task_end="killed"):
         """Stop the work of a worker process that has died."""
-        for execution, its_life in list(self._running.items()):
-            if its_life is life:
+        for execution, its_lifetime in list(self._running.items()):
+            if its_lifetime is lifetime:
                 self._end(execution, "killed" if execution.body else task_end)
-        for execution, thread in self._started.pop(life, ()):
+        for execution, thread in self._started.pop(lifetime, ()):
             execution.worker_died_s = self._now_s()
             if thread is not None:
                 thread.kill()
@@ -252,8 +252,8 @@ class Application:
         count = self._launches[token] = self._launches.get(token, 0) + 1
         execution = Execution(token, run_id, attempt, key, script[min(count, len(script)) - 1], self._now_s(), body)
         execution.declared = declared
-        self._running[execution] = INCARNATION.get()
-        self._started.setdefault(INCARNATION.get(), []).append((execution, thread))
+        self._running[execution] = LIFETIME.get()
+        self._started.setdefault(LIFETIME.get(), []).append((execution, thread))
         self._observer.launched(execution)
         return execution
 

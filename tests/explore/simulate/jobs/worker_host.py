@@ -14,11 +14,11 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.worker import lost_work, task_policy
 from fencepost.worker.admission.client import ReplyLost, Unreachable
-from fencepost.worker.engine import tasks
 from fencepost.worker.engine.engines import Engines
+from fencepost.worker.engine.http.webhook import WebhookEngine
+from fencepost.worker.engine.python_tasks import tasks
+from fencepost.worker.engine.python_tasks.signature import signatures
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.signature import signatures
-from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.recovery import interrupt_tasks, stuck_tasks
@@ -29,7 +29,7 @@ from fencepost.worker.worker import Worker
 from tests.explore.simulate.bank.charges import FORBIDS_REPEAT
 from tests.explore.simulate.jobs.execution import STOP_WAIT_S
 from tests.explore.simulate.jobs.work import POLICY, SteppedThread
-from tests.explore.simulate.loop import Incarnation
+from tests.explore.simulate.loop import Lifetime
 
 # Idle timers dominate the cost of a plan, so they are rare.
 TIMING = Timing(poll_wait_s=600, backoff_most_s=0.5, drain_s=3, flush_s=STOP_WAIT_S, prune_every_s=3_600)
@@ -121,7 +121,7 @@ class WorkerHost:
     """Keeps a worker process running on one ledger, as a service manager does.
 
     Attributes:
-        lives: its processes, oldest first.
+        lifetimes: its processes, oldest first.
         release: the application's version in the next process (`Application.tasks`).
         forbids_repeat: its tasks that move money then declare `idempotent=False`.
         boots: a process that starts with a higher number can prove that all earlier work has stopped.
@@ -131,20 +131,20 @@ class WorkerHost:
         self._pools = pools and frozenset(pools)
         self._scenario, self._name, self.slots = scenario, name, slots
         self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
-        self.lives, self.release = [], "current"
+        self.lifetimes, self.release = [], "current"
         self.forbids_repeat, self.boots = False, 1
         self._start()
 
     def is_serving_for(self, duration_s):
         """Return whether its process has been running for this long, and is not stopping."""
-        return self.lives[-1].alive and not self._is_draining and self._loop.time() >= self._started_s + duration_s
+        return self.lifetimes[-1].alive and not self._is_draining and self._loop.time() >= self._started_s + duration_s
 
     def drain(self):
         """Send SIGTERM."""
-        if self.lives[-1].alive and not self._is_draining:
+        if self.lifetimes[-1].alive and not self._is_draining:
             self._is_draining = True
-            self._scenario.application.interrupt_at(self.lives[-1], self._scenario.cluster.now_s() + TIMING.drain_s)
-            self._loop.after(0, self.lives[-1], self._worker.drain)
+            self._scenario.application.interrupt_at(self.lifetimes[-1], self._scenario.cluster.now_s() + TIMING.drain_s)
+            self._loop.after(0, self.lifetimes[-1], self._worker.drain)
 
     def drain_at_next_permit(self):
         """Send SIGTERM while the process waits for its next permit, which it then forfeits."""
@@ -152,28 +152,28 @@ class WorkerHost:
 
     def crash_after(self, delay_s):
         """Kill the current process later, unless it has exited by then."""
-        life = self.lives[-1]
-        self._loop.after(delay_s, self._scenario.life, lambda: life.alive and self.kill())
+        lifetime = self.lifetimes[-1]
+        self._loop.after(delay_s, self._scenario.lifetime, lambda: lifetime.alive and self.kill())
 
     def kill(self, task_end="killed"):
         """Send SIGKILL."""
-        life = self.lives[-1]
-        if life.alive:
-            life.alive = False
+        lifetime = self.lifetimes[-1]
+        if lifetime.alive:
+            lifetime.alive = False
             self._admission.disconnect()
-            self._scenario.application.kill(life, task_end)
+            self._scenario.application.kill(lifetime, task_end)
             self._process_lock.release()
             self.ledger.close()
-            self._loop.after(RESTART_S, self._scenario.life, self._start)
+            self._loop.after(RESTART_S, self._scenario.lifetime, self._start)
 
     def _start(self):
-        scenario, life = self._scenario, Incarnation(self._name)
+        scenario, lifetime = self._scenario, Lifetime(self._name)
         clock, folder = scenario.cluster.clock, scenario.home / self._name
-        life.context.run(FORBIDS_REPEAT.set, self.forbids_repeat)
-        self.lives.append(life)
+        lifetime.context.run(FORBIDS_REPEAT.set, self.forbids_repeat)
+        self.lifetimes.append(lifetime)
         self._is_draining, self._started_s = False, self._loop.time()
         self.ledger = Ledger.open(folder, worker=self._name, clock=clock, randomness=self._random)
-        self._admission = DirectAdmission(scenario.cluster, scenario.life.context, self._name, self._pools)
+        self._admission = DirectAdmission(scenario.cluster, scenario.lifetime.context, self._name, self._pools)
         advertised, loadable = map(signatures, scenario.application.tasks(self.release))
         task_engine = tasks.TaskEngine(loadable, clock, folder)
         self._process_lock = task_engine.process_lock
@@ -195,18 +195,21 @@ class WorkerHost:
             host_id=self._name,
             code_version=self.release,
         )
-        self._loop.spawn(life, self._run(life, self._worker))
+        self._loop.spawn(lifetime, self._run(lifetime, self._worker))
 
-    async def _run(self, life, worker):
+    async def _run(self, lifetime, worker):
         try:
             await worker.run()
         except Exception as fault:  # noqa: BLE001 - any error kills the process
-            if life.alive:  # otherwise this is the cleanup after the simulation
+            if lifetime.alive:  # otherwise this is the cleanup after the simulation
                 self._scenario.report(f"{self._name} failed: {fault!r}")
-        if life.alive and Random(f"{self._scenario.plan.seed} {self._name} {len(self.lives)}").random() < STANDALONE:
+        if (
+            lifetime.alive
+            and Random(f"{self._scenario.plan.seed} {self._name} {len(self.lifetimes)}").random() < STANDALONE
+        ):
             stuck = stuck_tasks((*self.ledger.unanswered(), *self.ledger.lost()), worker.incarnation)
             await self.ledger.steps(interrupt_tasks(stuck, self._scenario.cluster.clock.wall_ms()))
-            if life.alive:
+            if lifetime.alive:
                 self.kill("ended by its worker")
-        if life.alive:
+        if lifetime.alive:
             self.kill()

@@ -11,7 +11,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.replies import NEXT

@@ -9,7 +9,7 @@ from itertools import count
 from unittest.mock import patch
 
 from fencepost.runner.calendar import zones
-from fencepost.runner.management.api import restore_wait
+from fencepost.runner.management.api.recovery import restore_wait
 from fencepost.runner.workers import liveness
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.liveness import why_lost_attempt_may_be_running

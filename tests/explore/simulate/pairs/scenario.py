@@ -7,7 +7,7 @@ from random import Random
 from typing import NamedTuple
 
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment, endpoint
-from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.loop import LIFETIME
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import pager
 from tests.explore.simulate.pairs.actions import ACTIONS, JOB, POSTPONE_S, Operator
@@ -63,7 +63,7 @@ class PairScenario(Deployment):
             self.oracle.required = RequiredWork(self.oracle, self.resolved, self._true_s, self.cluster.clock.mono_s)
             self.oracle.periods = Periods(self.oracle, self.cluster.now_s)
             self.application = Shop(self.cluster.now_s, self)
-            self.interfaces = Interfaces(self.cluster, self.life.context, self.note)
+            self.interfaces = Interfaces(self.cluster, self.lifetime.context, self.note)
             self._workers_due_s = 0
             await self.cluster.start()
             for action in self.plan.actions:
@@ -87,7 +87,7 @@ class PairScenario(Deployment):
         if execution.body is not None:
             self._quiet_commands.delivered(execution.run_id, execution.key)
             return
-        self.oracle.launched(Launch(execution, INCARNATION.get().name, *self.application.calls[execution.run_id]))
+        self.oracle.launched(Launch(execution, LIFETIME.get().name, *self.application.calls[execution.run_id]))
 
     def ended(self, execution):
         self.note(f"{execution.end} {execution.token}, attempt {execution.attempt}: effect {execution.completed}")

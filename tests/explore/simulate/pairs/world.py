@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.management.api.condition_monitor import monitor_conditions
+from fencepost.runner.management.api.alerts.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Answers, ConfirmStopped, Finish, NotOwner, Quiet
 from tests.explore.simulate.bank.charges import PAYS, call_async
 from tests.explore.simulate.jobs.work import Application

@@ -5,7 +5,7 @@ from datetime import UTC
 from typing import NamedTuple
 
 from tests.explore.simulate.jobs.worker_host import WorkerHost
-from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.loop import LIFETIME
 from tests.explore.simulate.recoveries.bank import Launch, Work
 
 TASK = "pay"
@@ -41,17 +41,17 @@ class Payer:
 
     def __init__(self, bank, now_s, note):
         self._bank, self._now_s, self._note = bank, now_s, note
-        self.scripts, self.script_of, self._lives = {}, {}, {}
+        self.scripts, self.script_of, self._lifetimes = {}, {}, {}
 
     def tasks(self, _release):
         return ({TASK: self.pay},) * 2
 
     async def pay(self, run, name: str, customer: str = EVERYONE):  # noqa: ARG002 - it tells manual runs apart
         day = run.instant.astimezone(UTC).date().isoformat() if name in self._bank.chain else None
-        work, life = self._bank.manual.get(run.id, Work(name, day)), INCARNATION.get()
-        launch, behaviour = Launch(work, run.id, run.attempt, life.name), self._next_behaviour(name, run.id)
+        work, lifetime = self._bank.manual.get(run.id, Work(name, day)), LIFETIME.get()
+        launch, behaviour = Launch(work, run.id, run.attempt, lifetime.name), self._next_behaviour(name, run.id)
         self._note(f"launch {work} on {launch.host}, {run.id}: {behaviour}")
-        self._lives[launch] = life
+        self._lifetimes[launch] = lifetime
         self._bank.launched(launch)
         (*waits_s, last_wait_s), error = BEHAVIOURS[behaviour]
         try:
@@ -73,9 +73,9 @@ class Payer:
         script = self.script_of[run_id]
         return script.pop(0) if script else "quick"
 
-    def kill(self, life, _task_end):
-        for launch, its_life in self._lives.items():
-            if its_life is life:
+    def kill(self, lifetime, _task_end):
+        for launch, its_lifetime in self._lifetimes.items():
+            if its_lifetime is lifetime:
                 self._end(launch, "killed")
 
     def _end(self, launch, how):

@@ -10,7 +10,7 @@ from fencepost.cli.recover.undecided import find_unconfirmed, list_decisions
 from fencepost.client.sync import RetryPolicy
 from fencepost.cluster.http.auth import Principal
 from fencepost.errors import Exit, Failure
-from fencepost.models.resolutions import RESOLVABLE
+from fencepost.models.outstanding.resolutions import RESOLVABLE
 from fencepost.worker.protocol import NotOwner
 from tests.explore.simulate.careless.command_line import CrashingCluster
 from tests.explore.simulate.pairs.interfaces import Interfaces

@@ -7,7 +7,7 @@ from itertools import count
 
 from fencepost.runner.admission.service import Admission
 from tests.explore.simulate.jobs.deployment import Deployment
-from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.loop import LIFETIME
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.reverts.oracle import Oracle
@@ -84,8 +84,8 @@ class RevertScenario(Deployment):
             self.report("rollback: no job runs after the recovery")
 
     def launched(self, execution):
-        self.note(f"launch {execution.token}.{execution.attempt} on {INCARNATION.get().name}")
-        self.oracle.launched(execution.token, INCARNATION.get().name)
+        self.note(f"launch {execution.token}.{execution.attempt} on {LIFETIME.get().name}")
+        self.oracle.launched(execution.token, LIFETIME.get().name)
 
     def ended(self, execution):
         pass

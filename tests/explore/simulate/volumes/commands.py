@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass
 
 from fencepost.worker.engine.base import Liveness
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 
 
@@ -59,7 +59,7 @@ class Commands:
         )
         scenario.note(f"launch {run_id} on {claim.binding.worker}")
         scenario.oracle.launched(command, is_adopted=self._is_adopted)
-        asyncio.get_running_loop().after(int(claim.target.argv[1]), scenario.life, command.finish, "finished")
+        asyncio.get_running_loop().after(int(claim.target.argv[1]), scenario.lifetime, command.finish, "finished")
         return command
 
     def reattach(self, ref):

@@ -15,7 +15,7 @@ from fencepost.worker.timing import Timing
 from fencepost.worker.unused_instances import UnusedInstances
 from fencepost.worker.worker import Worker
 from tests.explore.simulate.jobs.worker_host import DirectAdmission
-from tests.explore.simulate.loop import INCARNATION, Incarnation, Loop
+from tests.explore.simulate.loop import LIFETIME, Lifetime, Loop
 from tests.explore.simulate.volumes.commands import Commands
 
 CREDENTIAL = "web"
@@ -30,7 +30,7 @@ def deterministic_ledgers(instances):
 
     def open_and_record(*arguments):
         ledger = open_ledger(*arguments)
-        instances[INCARNATION.get().name].ledgers.append(ledger)
+        instances[LIFETIME.get().name].ledgers.append(ledger)
         return ledger
 
     async def call_slowly(function, arguments):
@@ -48,7 +48,7 @@ def deterministic_ledgers(instances):
 
 class Link(DirectAdmission):
     def __init__(self, scenario, instance):
-        super().__init__(scenario.cluster, scenario.life.context, f"{CREDENTIAL}/{instance}")
+        super().__init__(scenario.cluster, scenario.lifetime.context, f"{CREDENTIAL}/{instance}")
         self._scenario = scenario
 
     def _spawn(self, method, message):
@@ -65,19 +65,19 @@ class Instance:
     def __init__(self, scenario, name, container):
         self._scenario, self.container, self._host = scenario, container, Host(None, "boot 1", container=container)
         self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
-        self.life, self.ledgers, self.worker = Incarnation(name), [], None
-        self.lives, self.life.died, self._starting = [self.life], self.kill, ExitStack()
-        self._loop.spawn(self.life, self._run())
+        self.lifetime, self.ledgers, self.worker = Lifetime(name), [], None
+        self.lifetimes, self.lifetime.died, self._starting = [self.lifetime], self.kill, ExitStack()
+        self._loop.spawn(self.lifetime, self._run())
 
     @property
     def locked_ledgers(self):
         return [each for each in self.ledgers if each._locks]
 
     def drain(self, *, hands_over):
-        self._loop.after(0, self.life, lambda: self.worker.drain(hands_over=hands_over))
+        self._loop.after(0, self.lifetime, lambda: self.worker.drain(hands_over=hands_over))
 
     def kill(self):
-        self.life.alive = False
+        self.lifetime.alive = False
         self._starting.close()
         for ledger in self.locked_ledgers:
             ledger.close()
@@ -89,7 +89,7 @@ class Instance:
         return self.host_engine(None).proof_of_container_end(earlier, current)
 
     def open_worker(self, ledger, folder):
-        self._scenario.note(f"{self.life.name} adopts {ledger.worker}")
+        self._scenario.note(f"{self.lifetime.name} adopts {ledger.worker}")
         self._scenario.oracle.counts["adopted ledgers"] += 1
         return nullcontext(self._create_worker(ledger, folder, self.host_engine(folder)))
 
@@ -114,7 +114,7 @@ class Instance:
                 self._scenario.oracle.counts["waits for a borrower"] += 1
                 await asyncio.sleep(loans.RECALL_CHECK_S)
         if opened[0].start_count == 1 and any(map(loans.is_borrowed, copies.instance_folders(self._scenario.home))):
-            self._scenario.report(f"{self.life.name} took a new name, although a ledger was only borrowed")
+            self._scenario.report(f"{self.lifetime.name} took a new name, although a ledger was only borrowed")
         return opened
 
     async def _run(self):
@@ -122,7 +122,7 @@ class Instance:
         ports = {"clock": scenario.cluster.clock, "randomness": self._random}
         try:
             ledger, folder = await self._open_instance(ports)
-            scenario.note(f"{self.life.name} starts as {ledger.worker}")
+            scenario.note(f"{self.lifetime.name} starts as {ledger.worker}")
             self.worker = self._create_worker(
                 ledger,
                 folder,
@@ -132,8 +132,8 @@ class Instance:
             )
             await self.worker.run()
             if self.locked_ledgers != [ledger]:
-                scenario.report(f"{self.life.name} has drained, but still has an adopted ledger")
+                scenario.report(f"{self.lifetime.name} has drained, but still has an adopted ledger")
         except Exception as fault:  # noqa: BLE001 - any error kills the process
-            if self.life.alive:  # otherwise this is the cleanup after the simulation
-                scenario.report(f"{self.life.name} failed: {fault!r}")
+            if self.lifetime.alive:  # otherwise this is the cleanup after the simulation
+                scenario.report(f"{self.lifetime.name} failed: {fault!r}")
         self.kill()

@@ -6,9 +6,9 @@ from itertools import count
 from unittest.mock import patch
 
 from fencepost.worker.adopted_ledgers import AdoptedLedgers
-from fencepost.worker.engine.container import Container
+from fencepost.worker.engine.linux.container import Container
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment
-from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.loop import LIFETIME
 from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.volumes.commands import proves_end
 from tests.explore.simulate.volumes.instance import Instance, deterministic_ledgers
@@ -29,7 +29,7 @@ class VolumeScenario(Deployment):
             return super().run()
 
     def _adoption_failed(self, folder, fault):
-        if INCARNATION.get() is not None:  # otherwise this is the cleanup after the simulation
+        if LIFETIME.get() is not None:  # otherwise this is the cleanup after the simulation
             self.report(f"the adoption of {folder.name} failed: {fault!r}")
 
     def _create_oracle(self):
@@ -57,7 +57,7 @@ class VolumeScenario(Deployment):
 
     def _serving(self):
         started = [each for each in self.hosts.values() if each.worker is not None]
-        return [each for each in started if each.life.alive and not each.worker.is_draining]
+        return [each for each in started if each.lifetime.alive and not each.worker.is_draining]
 
     def _pick(self, n):
         serving = self._serving()
@@ -66,7 +66,7 @@ class VolumeScenario(Deployment):
     async def _finish(self):
         await asyncio.sleep(1)
         for each in self.hosts.values():
-            each.life.step_countdown = None
+            each.lifetime.step_countdown = None
         if not self._serving():
             await self._act("start", CONTAINERS[0])
         for _ in range(BUSY_S // 10):
@@ -117,7 +117,7 @@ class VolumeScenario(Deployment):
         """Kill a process now, or after this many steps of its event loop."""
         for each in self._pick(n):
             if steps:
-                each.life.step_countdown = steps
+                each.lifetime.step_countdown = steps
             else:
                 each.kill()
 

@@ -7,7 +7,7 @@ import pytest
 from fencepost.cli.recover.prompts import Kind
 from fencepost.client.messages import ResponseLost
 from fencepost.errors import Failure, InputError
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import Acquire
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries

@@ -10,7 +10,7 @@ from fencepost.cli.terminal import count_rows
 from fencepost.client import api
 from fencepost.client.rerun_preview import count_errors
 from fencepost.errors import InputError
-from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import run_id as run_id_of

@@ -31,7 +31,7 @@ from fencepost.client.messages import Response, ResponseLost
 from fencepost.models.file_keys import DURATION_KEYS
 from fencepost.models.jobs import JobBody, JobChanged, JobForm, JobName
 from fencepost.runner.management.definitions.spelling import decode_any_spelling, decode_apply
-from fencepost.worker.engine.task_hooks import call_blocking
+from fencepost.worker.engine.python_tasks.task_hooks import call_blocking
 from tests.support.responses import complete
 
 LOST, DOWN = "lost", None

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from fencepost.schedules.importing.files import read_source
-from fencepost.schedules.importing.systemd_directives import misspelled_directive
+from fencepost.schedules.importing.systemd.systemd_directives import misspelled_directive
 from tests.support.imported import NOW, run_import, runs
 
 pytestmark = pytest.mark.host

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.outstanding import describe, without_polls
+from fencepost.runner.management.advice.outstanding.outstanding_items import describe, without_polls
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 TWO_DAYS_EARLIER = {"to": "previous", "days": 2}

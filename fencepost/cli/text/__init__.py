@@ -1,0 +1,1 @@
+"""Formats responses for people."""

@@ -1,0 +1,74 @@
+"""Formats outstanding work for `status`, `runs --outstanding` and `show`."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from fencepost.cli.output import Bad, Page, Part, ShellCommand, Verbatim
+from fencepost.client.manual_reruns import combined_reruns
+from fencepost.models.outstanding.outstanding_work import OutstandingForm, UnfinishedForm
+from fencepost.models.queries import RunOrRange
+from fencepost.models.status.cluster import StatusForm
+
+MAX_IN_STATUS: Final = 5
+_NOT_NEEDED: Final = "To resolve work that no longer has to run, write --not-needed in place of --done."
+
+
+def status_section(view: StatusForm, unfinished: UnfinishedForm | None) -> Iterator[Part]:
+    """Yield the oldest outstanding work after a blank line, or nothing if there is none."""
+    shown = view.outstanding[:MAX_IN_STATUS]
+    if not shown:
+        return
+    total = sum(view.outstanding_counts.values())
+    yield from ("", f"Outstanding occurrences: {total:,}. Oldest first:")
+    yield from items(shown)
+    if more := total - sum(each.count for each in shown):
+        yield f"`fencepost runs --outstanding` lists the other {more:,}."
+    if unfinished is not None:
+        yield f"Besides these, {unfinished.summary}."
+
+
+def queue_commands(view: StatusForm) -> Iterator[Part]:
+    """Yield the command that closes all failures of a task, for the first tasks that have one."""
+    queues = [each for each in view.outstanding_groups if each.resolve_all_command]
+    for queue in queues[:MAX_IN_STATUS]:
+        yield f"If none of the {queue.count:,} outstanding jobs of {queue.namespace}/{queue.name} is needed:"
+        yield ShellCommand(f"  {queue.resolve_all_command}")
+
+
+def listing(rows: Sequence[RunOrRange]) -> Page:
+    """Format a page of `runs --outstanding`."""
+    return list(items([row.outstanding for row in rows if row.outstanding])) or ["No matching work is outstanding."]
+
+
+def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
+    """Yield each item with its commands."""
+    for each in forms:
+        yield Bad(f"{headline(each)} {each.full_note}".rstrip())
+        if each.params:
+            yield Verbatim(f"  parameters: {each.params_text}")
+        yield from arguments(each)
+        yield from commands(each)
+    for bulk in combined_reruns(forms):
+        yield f"{bulk.caution} To rerun them together:"
+        yield ShellCommand(f"  {bulk.command}")
+    if any(each.resolve_command and not each.is_surplus for each in forms):
+        yield _NOT_NEEDED
+
+
+def headline(form: OutstandingForm) -> str:
+    reason = f" ({form.reason})" if form.reason else ""
+    due = form.at if form.until is None else f"{form.at} to {form.until}, {form.count:,} times"
+    return f"{form.name}, due {due}: {form.state}{reason}."
+
+
+def arguments(form: OutstandingForm) -> Iterator[Part]:
+    """Yield the arguments of work that was skipped for its period, and those of the run that holds it."""
+    if form.arguments:
+        yield Verbatim(f"  its arguments: {form.arguments}")
+    if form.holder_arguments:
+        yield Verbatim(f"  the holder's:  {form.holder_arguments}")
+
+
+def commands(form: OutstandingForm) -> Iterator[Part]:
+    """Yield the commands that run and resolve an item."""
+    yield from (ShellCommand(f"  {each}") for each in (form.offered_command, form.resolve_command) if each)

@@ -1,0 +1,1 @@
+"""Encodes a task's arguments so that its worker reads the same values."""

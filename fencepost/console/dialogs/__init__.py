@@ -1,0 +1,1 @@
+"""The changes that a user can make: each one's dialog, request and result."""

@@ -1,0 +1,47 @@
+"""Chooses the dialog that runs past work."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from fencepost.console.times import parse_time
+from fencepost.models.common import ActionForm
+from fencepost.models.once import UPSTREAM_SETTLED
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.schedules import NOT_SUCCEEDED
+
+
+class RunButton(NamedTuple):
+    """An action, which is named after its route, and the fields that open its dialog."""
+
+    action: str
+    label: str
+    fields: dict[str, str]
+
+
+def run_button(work: OutstandingForm) -> RunButton | None:
+    """Return the button for an item's action; None if it has none.
+
+    The voters choose the action, because they know what would be refused. For a dependant it may run the upstream.
+    """
+    if not (action := work.action):
+        return None
+    is_own = action.run_id == work.run_id if action.run_id else action.schedule == work.name
+    return RunButton(action.verb, action.verb.capitalize() if is_own else "Run the upstream", dialog_fields(action))
+
+
+def upstreams_first(items: Sequence[OutstandingForm]) -> list[OutstandingForm]:
+    """Sort by due time. A dependant follows its upstream, whose rerun or resolution decides what it needs."""
+    return sorted(items, key=lambda each: (parse_time(each.at), each.reason in {NOT_SUCCEEDED, UPSTREAM_SETTLED}))
+
+
+def dialog_fields(action: ActionForm) -> dict[str, str]:
+    fields = {
+        "run_id": action.run_id,
+        "schedule": action.schedule,
+        "from": action.first,
+        "to": action.last,
+        "mark": action.mark or None,
+        "include_skipped": "true" if action.include_skipped else None,
+        "prefer_current": "true" if action.current else None,  # it ticks a box, which the user can clear
+    }
+    return {name: value for name, value in fields.items() if value is not None}

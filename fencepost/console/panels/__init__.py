@@ -1,0 +1,1 @@
+"""The rows, charts and summaries that pages are made of."""

@@ -1,0 +1,1 @@
+"""Work that is late or awaits a decision, and its resolutions."""

@@ -1,0 +1,73 @@
+"""The work that awaits a person's decision (docs/reference/decisions.md)."""
+
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct
+
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.outstanding.resolutions import RESOLVABLE
+from fencepost.models.runs import RangeForm, ShowForm
+from fencepost.worker.protocol import TaskTarget
+
+Cause: TypeAlias = Literal[
+    "contradicted", "unconfirmed", "outstanding", "interrupted", "failed", "blocked", "upstream_done", "awaited"
+]
+"""Why work is listed, in order of precedence."""
+
+DECISION_STATES: Final = ("Unknown", "Cancelling", *RESOLVABLE)
+
+
+class DecisionForm(Struct, frozen=True, kw_only=True):
+    """A run, or a range of skipped occurrences, that awaits a decision. With `brief`, the fields from `group` on are empty.
+
+    Attributes:
+        cause: why it is listed; see `fencepost docs reference/decisions`. Clients must tolerate unknown causes.
+        schedule: its name; null for a one-off job.
+        job_id: null for a schedule.
+        task: null for other targets.
+        endpoint: null unless it is a webhook.
+        run_id: null for a range.
+        at: when it was due or triggered; the first occurrence of a range.
+        until: the last occurrence of a range; otherwise the same as `at`.
+        state: of the run; `Skipped` for a range.
+        reason: reason code for the state.
+        revision: changes whenever the work or its resolution does.
+        upstreams: NAMESPACE/NAME of the schedules that it runs after, nearest first.
+        group: an opaque key. One answer may cover several items only if they have the same one.
+        errors: the distinct errors of the attempts that launched, whole and oldest first.
+        advice: its cautions, and the commands that run and resolve it. It has these even if it is not required.
+        run: the run's details, whose `events` omit the routine steps of an attempt; null for a range.
+        skip: the listed part of a range; null for a run.
+        call: a one-off job's task with its arguments; null for a credential that may not read them.
+    """
+
+    cause: str
+    namespace: str
+    schedule: str | None
+    job_id: str | None
+    task: str | None
+    endpoint: str | None
+    run_id: str | None
+    at: str
+    until: str
+    count: int
+    state: str
+    reason: str | None
+    revision: int
+    upstreams: tuple[str, ...] = ()
+    group: str | None = None
+    errors: tuple[str, ...] = ()
+    advice: OutstandingForm | None = None
+    run: ShowForm | None = None
+    skip: RangeForm | None = None
+    call: TaskTarget | None = None
+
+    @property
+    def name(self) -> str:
+        """NAMESPACE/NAME of the schedule, or NAMESPACE/job:ID."""
+        return f"{self.namespace}/{self.schedule or f'job:{self.job_id}'}"
+
+    @property
+    def key(self) -> str:
+        """Identifies the item from one listing to the next."""
+        return self.run_id or f"{self.name}@{self.at}"

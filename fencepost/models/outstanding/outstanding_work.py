@@ -1,0 +1,172 @@
+"""Outstanding work: occurrences of required work that have neither succeeded nor been resolved."""
+
+import shlex
+from typing import Final, Literal, Self, TypeAlias
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
+
+from fencepost.models.common import ActionForm
+from fencepost.models.outstanding.resolutions import RESOLVABLE
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.params import ParamValue, param_assignments
+from fencepost.models.rerun.reason_text import describe_reasons
+from fencepost.models.rerun.reasons import ReasonForm
+
+Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
+"""What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
+_CHECK_EACH: Final = (
+    "Check each occurrence: the range covers all {:,}, so narrow it to resolve only those that were done."
+)
+
+
+class OutstandingForm(Struct, frozen=True, kw_only=True):
+    """An outstanding run, or a range of outstanding occurrences that have no run.
+
+    Attributes:
+        schedule: its name; null for a one-off job.
+        job_id: null for a schedule.
+        task: null for other targets.
+        run_id: null for a range.
+        at: when it was due or triggered; the first occurrence of a range.
+        until: the last occurrence of a range; null if there is only one.
+        state: of the run; `Skipped` for a range.
+        reason: reason code for the state.
+        may_have_run: this work, or other work that its command runs, may be partly or fully done, because it was cut
+            off or another run may have done it.
+        note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
+        resolve_command: records that it was done or, with the reason `repeats_period`, that it is not needed; null
+            while it cannot be resolved, or its upstream is running.
+        action: the command that runs it, with its caution and mark; absent if it cannot run now, needs an override or a
+            choice between two definitions, or another item of the list has the same command.
+        reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
+        guidance: `note` without the reasons.
+        params: of a manual run, in lists; absent if the caller may not read its evidence.
+        arguments: if another run holds its period of `once`; absent if the caller may not read them.
+        holder_arguments: those of that run; absent also if it was pruned.
+    """
+
+    namespace: str
+    schedule: str | None
+    job_id: str | None = None
+    task: str | None = None
+    run_id: str | None
+    at: str
+    until: str | None = None
+    count: int = 1
+    state: str
+    reason: str | None = None
+    may_have_run: bool = False
+    note: str = ""
+    resolve_command: str | None = None
+    action: ActionForm | UnsetType = UNSET
+    reasons: tuple[ReasonForm, ...] = ()
+    guidance: str = ""
+    params: dict[str, ParamValue] | UnsetType = UNSET
+    arguments: str | UnsetType = UNSET
+    holder_arguments: str | UnsetType = UNSET
+
+    def with_note(self, caution: str | None) -> Self:
+        """Return it with `note` made from `guidance` and the words for its reasons."""
+        # The caution comes right before any command. Without an action, those are in the guidance.
+        parts = (self.guidance, caution) if self.action else (caution, self.guidance)
+        return replace(self, note=" ".join(filter(None, parts)))
+
+    def without_command(self, guidance: str) -> Self:
+        """Return it with other guidance in place of the command that runs it."""
+        form = replace(self, action=UNSET, guidance=guidance)
+        return form.with_note(describe_reasons(self.reasons))
+
+    @property
+    def is_surplus(self) -> bool:
+        """Whether a new time added it to a period that had its run. It is then outstanding even if it is not required."""
+        return any(each.code == "repeats_period" for each in self.reasons)
+
+    @property
+    def offered_command(self) -> str | None:
+        """The command that runs it, if there is one."""
+        return self.action.command if self.action else None
+
+    @property
+    def full_note(self) -> str:
+        """What to print before the commands."""
+        # The printed command resolves the whole range, so one effect must not pass for all.
+        may_be_mixed = self.until is not None and self.may_have_run and self.resolve_command is not None
+        scope = _CHECK_EACH.format(self.count) if may_be_mixed else ""
+        return " ".join(filter(None, (self.note, scope)))
+
+    @property
+    def params_text(self) -> str:
+        """The parameters in order of name; empty if there are none."""
+        return ", ".join(sorted(param_assignments(self.params or {})))
+
+    @property
+    def name(self) -> str:
+        """NAMESPACE/NAME of the schedule, or NAMESPACE/job:ID."""
+        return f"{self.namespace}/{self.schedule or f'job:{self.job_id}'}"
+
+
+class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
+    """The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for the same thing.
+
+    Attributes:
+        name: the schedule, or the jobs' task or `endpoint:NAME`.
+        schedule_id: null for one-off jobs.
+        stage: `ended` if they wait for a person's decision, `upstream` for the schedule that they run after, `unknown`
+            for an attestation, and `rerunning` for their own rerun or backfill.
+        latest: the one that joined the group last, preferring the jobs that declare `required`.
+        revision: at which it did.
+        upstream: for `upstream`, the schedule whose own problem keeps `latest` from running.
+        upstream_task: that schedule's task.
+        upstream_problem: `outstanding`, `unhealthy`, or `running` if it is at work on that occurrence again.
+        worker: for `unknown`, the worker of `latest`, unless that was released.
+        is_under_review: a person attested `latest` a short while ago, so it does not page yet.
+        is_by_default: they are one-off jobs that are required only by default.
+        since: when the oldest outstanding work of its schedule or task was due; null from a voter before 0.12.0.
+    """
+
+    namespace: str
+    name: str
+    schedule_id: str | None
+    stage: str
+    count: int
+    latest: OutstandingForm
+    revision: int
+    upstream: str | None = None
+    upstream_task: str | None = None
+    upstream_problem: str | None = None
+    worker: str | None = None
+    is_under_review: bool = False
+    is_by_default: bool = False
+    since: str | None = None
+
+    @property
+    def resolve_all_command(self) -> str | None:
+        """The command that closes a queue's failures at once; None unless several are required only by default."""
+        if not self.is_by_default or self.stage != "ended" or self.count == 1:
+            return None
+        work = f"--namespace {self.namespace} --task {shlex.quote(self.name)} --one-off --outstanding"
+        states = " ".join(f"--state {each}" for each in RESOLVABLE)
+        return format_resolve(f"{work} {states}", "not_needed")
+
+
+class UnfinishedForm(Struct, frozen=True, kw_only=True):
+    """The required runs that have no result yet, and so are neither done nor outstanding.
+
+    Attributes:
+        count: Pending, Active, Cancelling or Unknown.
+        unknown: how many of them are Unknown.
+        is_capped: the search stopped at a limit, so there may be more.
+    """
+
+    count: int
+    unknown: int
+    is_capped: bool
+
+    @property
+    def summary(self) -> str:
+        """The numbers as a clause, for beneath a list of outstanding work."""
+        runs = f"{self.count:,} other required {'run is' if self.count == 1 else 'runs are'} unfinished"
+        if self.is_capped:
+            runs = f"at least {runs}"
+        return f"{runs}, {self.unknown:,} of them Unknown" if self.unknown else runs

@@ -1,0 +1,1 @@
+"""Attestations and restored runs."""

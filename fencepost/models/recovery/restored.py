@@ -1,0 +1,89 @@
+"""Requests and responses for the runs that a restore left without a result (docs/incidents/disaster-recovery.md)."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from fencepost.models.bulk import MAX_BATCH, NOT_SELECTED, BatchResult, RefusalForm
+from fencepost.models.calls import Mutation
+from fencepost.models.common import AuditText, BulkAction
+from fencepost.models.recovery.attestations import AttestedBody
+from fencepost.models.rerun.reasons import ReasonForm
+
+LIST_COMMAND: Final = BulkAction(verb="rerun", filters=("--restored",)).preview_command
+NEEDS_DECISION: Final = RefusalForm(
+    NOT_SELECTED.code,
+    "restored work needs a decision if it is not idempotent, was cancelled or deleted, or reported a success",
+)
+
+
+def attest_restored_command(recovery_config: str | None) -> str:
+    """Return the command that attests all restored runs, with placeholders for the attester's input."""
+    config = recovery_config or "DIR/recovery.toml"
+    return f"fencepost attest --restored --config {config} --attester NAME --statement TEXT --evidence TEXT"
+
+
+class RestoredForm(Struct, frozen=True, kw_only=True):
+    """The restored runs in the caller's namespaces that have not been rerun, resolved or pruned.
+
+    Attributes:
+        unattested: how many await an attestation.
+        rerunnable: how many `command` selects.
+        undecided: how many others are attested. A person must resolve or rerun each.
+        caution: what a person must read before `command`. It includes the backup's age.
+        command: the rerun, with its mark; null if it would select nothing.
+        reasons: `caution` as codes and facts.
+    """
+
+    unattested: int
+    rerunnable: int
+    undecided: int
+    caution: str
+    command: str | None
+    reasons: tuple[ReasonForm, ...] = ()
+
+
+class UndecidedRun(Struct, frozen=True):
+    """An attested run that a rerun of restored work leaves to a person."""
+
+    run_id: str
+    namespace: str
+    schedule: str
+
+
+class RestoredDetails(Struct, frozen=True, kw_only=True):
+    """The restored runs, and what workers report about them.
+
+    Attributes:
+        generation: with `revision`, the state that this response describes.
+        running: the IDs of the unattested runs that a worker lists, or last reported, as running.
+        undecided: the first 100 of those that `summary` counts.
+        mark: for the rerun of one of those.
+        retry_after_s: workers may still report, so attestations are refused for this long; otherwise null.
+    """
+
+    summary: RestoredForm
+    generation: int
+    revision: int
+    running: list[str]
+    undecided: list[UndecidedRun]
+    mark: str | None
+    retry_after_s: int | None
+
+
+class AttestRestoredBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/attest/restored/batch. The statement must cover every worker host, pod and remote job.
+
+    Attributes:
+        generation: the one in which the attester checked. After another restore, the request is refused.
+        attempts: as `GET /v1/unknown` listed them. One that is not `restored` is refused.
+    """
+
+    generation: Annotated[int, Meta(ge=1, le=2**53)]
+    attester: AuditText
+    statement: AuditText
+    evidence: AuditText
+    attempts: Annotated[tuple[AttestedBody, ...], Meta(max_length=MAX_BATCH)]
+
+
+ATTEST_RESTORED: Final = Mutation("/v1/attest/restored/batch", AttestRestoredBody, BatchResult)

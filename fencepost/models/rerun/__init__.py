@@ -1,0 +1,1 @@
+"""The cautions and marks of commands that run past work."""

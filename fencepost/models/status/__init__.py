@@ -1,0 +1,1 @@
+"""The status of the cluster, and its conditions."""

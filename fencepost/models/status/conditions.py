@@ -1,0 +1,347 @@
+"""Conditions that need an operator, and the measurements behind them."""
+
+import re
+from datetime import date, datetime, timedelta
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+from msgspec import Struct
+
+from fencepost.models.outstanding.resolutions import ResolutionForm
+
+Severity: TypeAlias = Literal["critical", "warning", "info"]
+JobOutcome: TypeAlias = Literal["failed", "expired", "interrupted"]
+CALENDAR_WARNING: Final = timedelta(days=30)
+
+
+def is_calendar_ending(last_date: str, now: str) -> bool:
+    """Return whether a calendar's last date is past, or within `CALENDAR_WARNING` of a timestamp."""
+    return date.fromisoformat(last_date) <= datetime.fromisoformat(now).date() + CALENDAR_WARNING
+
+
+def plain_reason(reason: str | None) -> str | None:
+    """Return a run's reason if it is a plain code. A worker supplies it, and must not put a link or command in a page."""
+    return reason if reason and re.fullmatch(r"[a-z_]{1,40}", reason) else None
+
+
+class ConditionKey(NamedTuple):
+    """Identifies a condition while it lasts. `namespace` and `subject` may be empty."""
+
+    name: str
+    namespace: str = ""
+    subject: str = ""
+
+    def __str__(self) -> str:
+        return "/".join(self)
+
+
+class ConditionForm(Struct, frozen=True, kw_only=True):
+    """A condition that is present now.
+
+    Attributes:
+        name: a stable name from `fencepost docs reference/conditions`. Later releases may add names.
+        severity: `critical` if work is stopped, failing or at risk; `info` if no action is needed.
+        namespace: null if it concerns the cluster.
+        subject: the voter, worker, host, pool, task or other thing affected; null for the cluster or namespace itself.
+        count: the runs, jobs or schedules that it stands for, or 1.
+        is_symptom: `caused_by` is not null.
+        key: `NAME/NAMESPACE/SUBJECT`, with empty parts for null. Schedules that call one task share a key.
+        caused_by: the `key` of a present condition that explains this one.
+    """
+
+    name: str
+    severity: Severity
+    namespace: str | None
+    subject: str | None
+    count: int
+    cause: str
+    next_step: str
+    is_symptom: bool
+    key: str = ""
+    caused_by: str | None = None
+
+
+class FailingTaskForm(Struct, frozen=True):
+    """A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and were neither rerun nor resolved.
+
+    Attributes:
+        task: its name; `endpoint:NAME` for webhook jobs.
+        failed: counted up to 10,000, or to 1,000 if many tasks fail.
+        run_id: the latest of them.
+        error: that run's exception or last line of output; null if there is none or the caller may not read it.
+        since: when it began to fail again after a healthy spell; null if this voter has seen none.
+    """
+
+    namespace: str
+    task: str
+    failed: int
+    run_id: str
+    error: str | None
+    since: str | None = None
+
+
+class UnsuccessfulJobsForm(Struct, frozen=True):
+    """The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
+
+    Attributes:
+        task: its name; `endpoint:NAME` for webhook jobs.
+        outcome: `failed`, `expired` or `interrupted`.
+        run_id: the latest of them, which the fields from `state` to `worker` describe.
+        has_more: counting stopped at `count`.
+        last_success: when a retained job of the task last succeeded.
+        exception: the class that the latest raised, without its module.
+        never_launched: the ledger of its lost worker shows that the latest never launched.
+        is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
+        is_outstanding: the latest is outstanding.
+        is_by_default: the latest is required only by default.
+        needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
+        restored: how many of `count` a restore left without a result. They may never have started.
+        job_id: of the latest, which the remaining fields describe too.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
+            if that is not known.
+        failed_later: its last attempt failed, after an earlier one was lost.
+        rerun_withdrawn: its latest rerun was withdrawn before it started.
+    """
+
+    namespace: str
+    task: str
+    outcome: str
+    count: int
+    run_id: str
+    state: str = "Failed"
+    ended_at: str | None = None
+    reason: str | None = None
+    exit_code: int | None = None
+    http_status: int | None = None
+    worker: str | None = None
+    has_more: bool = False
+    last_success: str | None = None
+    exception: str | None = None
+    never_launched: bool = False
+    is_under_review: bool = False
+    is_outstanding: bool = False
+    needs_single_rerun: bool = False
+    is_by_default: bool = False
+    restored: int = 0
+    job_id: str | None = None
+    stop_cause: str | None = None
+    failed_later: bool = False
+    rerun_withdrawn: bool = False
+
+
+class KilledProcessesForm(Struct, frozen=True, kw_only=True):
+    """A required schedule's latest finished run, whose command exited with 0 before its background processes.
+
+    Attributes:
+        count: the processes that were killed.
+    """
+
+    namespace: str
+    schedule: str
+    run_id: str
+    count: int
+
+
+class RetryingForm(Struct, frozen=True, kw_only=True):
+    """The one-off jobs of a task, or the runs of a schedule, that await or make a retry after an error.
+
+    Attributes:
+        task: null for a schedule.
+        schedule: null for one-off jobs.
+        has_more: counting stopped at `count`.
+        keeps_failing: the jobs meet the condition `retries_failing`.
+        run_id: the run with the latest error, which the remaining fields describe.
+        exception: the class that it raised, without its module.
+        error: its exception or last line of output; null if there is none or the caller may not read it.
+    """
+
+    namespace: str
+    task: str | None
+    schedule: str | None
+    count: int
+    has_more: bool
+    keeps_failing: bool
+    run_id: str
+    reason: str | None
+    exit_code: int | None
+    exception: str | None
+    error: str | None
+    ended_at: str | None = None
+
+
+class ContradictedForm(Struct, frozen=True, kw_only=True):
+    """A run or a range of skipped occurrences whose resolution a worker's later report contradicts.
+
+    Attributes:
+        schedule: null for a one-off job, whose ID may be private.
+        task: of a one-off job, or `endpoint:NAME`; null for a schedule.
+        run_id: null for a range.
+        first: the time of a range's first occurrence; null for a run. Likewise `last`.
+    """
+
+    namespace: str
+    schedule: str | None
+    resolution: ResolutionForm
+    task: str | None = None
+    run_id: str | None = None
+    first: str | None = None
+    last: str | None = None
+
+
+class PausedForm(Struct, frozen=True):
+    """A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end.
+
+    Attributes:
+        since: null if it was not recorded.
+        stops: the required schedules that the pause stops, which may include this one.
+    """
+
+    name: str
+    schedule_id: str
+    since: str | None
+    has_expect: bool
+    stops: list[str] = []
+
+
+class FailingWorkerForm(Struct, frozen=True):
+    """A worker that has only failed some work lately, while other workers completed it.
+
+    Attributes:
+        work: the task, or else the endpoint or schedule.
+        failed: the runs among a sample of recent failures.
+        run_id: the latest of them.
+    """
+
+    worker: str
+    namespace: str
+    work: str
+    failed: int
+    run_id: str
+
+
+class UnresolvedHostForm(Struct, frozen=True):
+    """The attempts on one host that await attestation; if `host` is null, those of one worker.
+
+    Attributes:
+        pools: those in which they hold slots.
+        run_id: the run of the attempt that was claimed last.
+        claimed_at: when that was.
+        work: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
+        more_work: how many others there are.
+        worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
+        since: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
+        restored: how many of `attempts` a restore left without a result.
+    """
+
+    host: str | None
+    workers: list[str]
+    attempts: int
+    pools: list[str] = []
+    run_id: str | None = None
+    claimed_at: str | None = None
+    work: list[str] = []
+    more_work: int = 0
+    worker_pods: list[str] = []
+    restored: int = 0
+    since: str | None = None
+
+
+class PastTimeoutForm(Struct, frozen=True):
+    """The attempts of a task that are still running although their timeout has passed; `run_id` is the oldest."""
+
+    namespace: str
+    task: str
+    attempts: int
+    run_id: str
+    pools: list[str] = []
+
+
+class UntrackedPodForm(Struct, frozen=True):
+    """A job's pod whose attempt the cluster has no record of.
+
+    Attributes:
+        namespace: that of its schedule.
+        state: `exited`, `stopped` (without an exit code), `not_started`, `unfinished`, or `unconfirmed` if its node has
+            not confirmed a stop. Clients must tolerate other values.
+        exit_code: the first nonzero one, or 0; null unless it has exited.
+        is_marked: it has this cluster's ID. Otherwise it has none, and may belong to another cluster.
+        is_deleted: its deletion was requested.
+    """
+
+    kubernetes_namespace: str
+    name: str
+    namespace: str
+    schedule: str
+    run_id: str
+    attempt: int
+    state: str
+    exit_code: int | None
+    is_marked: bool
+    is_deleted: bool
+
+
+class UnappliedForm(Struct, frozen=True):
+    """The schedules of a namespace that workers' code declares, and that nobody has ever applied.
+
+    Attributes:
+        count: how many there are.
+        names: the first ones.
+        modules: the task modules of a worker that declares the first.
+    """
+
+    namespace: str
+    count: int
+    names: list[str]
+    modules: list[str]
+
+
+class LeftoverWorkForm(Struct, frozen=True):
+    """The runs of a task whose function has finished, but which wait for work that it started.
+
+    Attributes:
+        run_id: the oldest.
+        says: what that run waits for, and the fix; for callers who may read evidence, also the function's result.
+    """
+
+    namespace: str
+    task: str
+    runs: int
+    run_id: str
+    says: str
+
+
+class QuotaForm(Struct, frozen=True):
+    """A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`."""
+
+    namespace: str
+    unit: str
+    used: int
+    limit: int
+
+
+class ForgottenIdsForm(Struct, frozen=True):
+    """A namespace that has forgotten job IDs early. The jobs that were removed up to `removed_until` can run again."""
+
+    namespace: str
+    removed_until: str
+    limit: int
+
+
+class CalendarEndForm(Struct, frozen=True):
+    """The last date of a calendar, and how many enabled schedules that exclude it continue after that date."""
+
+    last_date: str
+    namespace: str
+    name: str
+    schedules: int
+
+
+class SurveyForm(Struct, frozen=True):
+    """Results of the owner's last pass over schedules and waiting runs.
+
+    Attributes:
+        ready_since: by pool, since when its oldest waiting run has needed nothing but a slot.
+        calendars: those that end first; long lists are truncated.
+    """
+
+    ready_since: dict[str, str]
+    calendars: list[CalendarEndForm]

@@ -1,0 +1,1 @@
+"""`fencepost dev` and `fencepost up`, which supervise a cluster on one machine."""

@@ -1,0 +1,1 @@
+"""Converts what release 0.0.1 stored."""

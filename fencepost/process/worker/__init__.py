@@ -1,0 +1,1 @@
+"""Assembles and runs a worker, standalone or inside an application."""

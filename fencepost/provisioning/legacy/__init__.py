@@ -1,0 +1,1 @@
+"""Converts the data folders of release 0.0.1."""

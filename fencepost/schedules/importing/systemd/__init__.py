@@ -1,0 +1,1 @@
+"""Translates systemd timers and their services."""

@@ -1,0 +1,1 @@
+"""Parses cron expressions and finds the times that they match."""

@@ -1,0 +1,1 @@
+"""Credentials, their limits, and the values that the audit log records."""

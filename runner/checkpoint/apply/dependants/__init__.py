@@ -1,0 +1,1 @@
+"""Validates `after`, and creates or skips the runs of dependent schedules."""

@@ -1,1 +1,0 @@
-"""Creates runs: scheduled, manual, dependent, backfilled, redelivered and notification runs."""

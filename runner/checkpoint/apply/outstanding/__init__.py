@@ -1,0 +1,1 @@
+"""Marks required work as outstanding, and stores its resolutions."""

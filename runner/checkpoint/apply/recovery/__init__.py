@@ -1,0 +1,1 @@
+"""Attestations, freezes, backups, restores and clock rewinds."""

@@ -1,0 +1,1 @@
+"""Runs past work again: reruns, backfills and the marks that guard them."""

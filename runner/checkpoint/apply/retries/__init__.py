@@ -1,0 +1,1 @@
+"""Retry lists, and the early end of a retry's wait. `states/retry_backoff.py` has the delays."""

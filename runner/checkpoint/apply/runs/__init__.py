@@ -1,0 +1,1 @@
+"""A run's life: creation, overlap, permits, reports, cancellation and retention."""

@@ -1,0 +1,1 @@
+"""Stores, triggers, pauses and deletes schedules."""

@@ -1,0 +1,1 @@
+"""What `shift` stores, and how it survives restores and clock rewinds."""

@@ -1,0 +1,1 @@
+"""Open alerts, and the events that wait for a notification."""

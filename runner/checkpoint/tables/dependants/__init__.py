@@ -1,0 +1,1 @@
+"""Queries along the chains of schedules with `after`."""

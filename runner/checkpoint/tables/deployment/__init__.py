@@ -1,0 +1,1 @@
+"""What an apply must know about the stored schedules."""

@@ -1,0 +1,1 @@
+"""One-off jobs, their deadlines and their used IDs."""

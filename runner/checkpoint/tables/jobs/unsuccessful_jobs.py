@@ -1,0 +1,86 @@
+"""Counts the one-off jobs that finished without success in the last day and are not resolved, by task and outcome."""
+
+# ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
+
+import sqlite3
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from fencepost.models.status.conditions import JobOutcome
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.recovery.restored import IS_RESTORED
+from fencepost.runner.checkpoint.tables.schema import ABANDONED_JOB, FAILED_JOB, HAS_EXPIRED, JOB_RUN, JOB_TASK
+
+WINDOW_MS: Final = 86_400_000
+MAX_COUNTED: Final = 10_000
+MIN_COUNTED: Final = 1_000
+_MAX_COUNT_ROWS: Final = 50_000
+"""Per search. After this many, further tasks are counted only up to `MIN_COUNTED`."""
+FAILURES: Final[tuple[JobOutcome, ...]] = ("failed", "expired")
+
+_ABANDONED: Final = f"FROM runs INDEXED BY runs_abandoned_jobs WHERE {ABANDONED_JOB} AND {HAS_EXPIRED}"
+_FROM: Final[dict[JobOutcome, str]] = {
+    "failed": f"FROM runs INDEXED BY runs_failed_jobs WHERE {FAILED_JOB} AND {JOB_TASK}",
+    "expired": f"{_ABANDONED} = 1 AND {JOB_TASK}",
+    "interrupted": f"{_ABANDONED} = 0 AND {JOB_TASK}",
+}
+_RESTORED: Final = (
+    f"SELECT SUM(is_restored) FROM (SELECT {IS_RESTORED} AS is_restored {_FROM['interrupted']} = ?"
+    " AND ended_ms BETWEEN ? AND ? LIMIT ?)"
+)
+_LAST_SUCCESS: Final = (
+    f"SELECT MAX(ended_ms) FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
+    " AND state = 'Succeeded' AND ended_ms <= ?"
+)
+
+
+class UnsuccessfulJobs(NamedTuple):
+    """The jobs of one task with one outcome.
+
+    Attributes:
+        key: NAMESPACE/TASK, or NAMESPACE/endpoint:NAME.
+        has_more: counting stopped at `number`.
+        restored: how many of those a restore left without a result.
+        run_id: of the latest, which the later fields describe.
+    """
+
+    key: str
+    outcome: JobOutcome
+    number: int
+    has_more: bool
+    restored: int
+    last_success_ms: int | None
+    run_id: str
+    ended_ms: int
+    state: str
+    reason: str | None
+
+
+def count_by_task(db: sqlite3.Connection, now_ms: int) -> Iterator[UnsuccessfulJobs]:
+    """Yield every task and outcome that has a job within `WINDOW_MS`."""
+    counted, span_ms = 0, (now_ms - WINDOW_MS, now_ms)
+    for outcome, source in _FROM.items():
+        key = ""
+        while (row := db.execute(f"SELECT {JOB_TASK} {source} > ? ORDER BY 1 LIMIT 1", (key,)).fetchone()) is not None:
+            key, limit = row[0], MAX_COUNTED if counted < _MAX_COUNT_ROWS else MIN_COUNTED
+            for run_id, ended_ms in latest(db, key, [outcome], span_ms):
+                query = f"SELECT COUNT(*) FROM (SELECT 1 {source} = ? AND ended_ms BETWEEN ? AND ? LIMIT ?)"
+                (number,) = db.execute(query, (key, *span_ms, limit)).fetchone()
+                counted += number
+                restored = 0
+                if outcome == "interrupted" and queries.head(db).generation > 1:
+                    (restored,) = db.execute(_RESTORED, (key, *span_ms, limit)).fetchone()
+                state, reason = db.execute("SELECT state, reason FROM runs WHERE run_id = ?", (run_id,)).fetchone()
+                (success_ms,) = db.execute(_LAST_SUCCESS, (key, now_ms)).fetchone()
+                yield UnsuccessfulJobs(
+                    key, outcome, number, number == limit, restored, success_ms, run_id, ended_ms, state, reason
+                )
+
+
+def latest(
+    db: sqlite3.Connection, key: str, outcomes: Iterable[JobOutcome], span_ms: tuple[int, int], limit: int = 1
+) -> list[tuple[str, int]]:
+    """Return the run ID and end of a task's jobs that finished within a span, latest first."""
+    parts = (f"SELECT run_id, ended_ms {_FROM[each]} = :key AND ended_ms BETWEEN :from AND :to" for each in outcomes)
+    values = {"key": key, "from": span_ms[0], "to": span_ms[1], "limit": limit}
+    return db.execute(f"{' UNION ALL '.join(parts)} ORDER BY ended_ms DESC LIMIT :limit", values).fetchall()

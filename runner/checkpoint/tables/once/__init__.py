@@ -1,0 +1,1 @@
+"""The IDs of `once`, and who holds each period."""

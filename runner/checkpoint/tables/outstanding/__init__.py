@@ -1,0 +1,1 @@
+"""Work that is outstanding, unsuccessful or resolved."""

@@ -1,0 +1,1 @@
+"""What attestations, restores and clock rewinds read."""

@@ -1,0 +1,1 @@
+"""Lists and queues of runs and attempts."""

@@ -1,0 +1,1 @@
+"""Lists of schedules, and what became of their occurrences."""

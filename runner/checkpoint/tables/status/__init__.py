@@ -1,0 +1,1 @@
+"""The failures and retries that the status and the metrics report."""

@@ -1,0 +1,1 @@
+"""Queues and lists of webhook deliveries."""

@@ -1,0 +1,1 @@
+"""Advice on the periods of `once`."""

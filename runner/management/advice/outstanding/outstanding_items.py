@@ -1,0 +1,595 @@
+"""Describes outstanding work, with the commands that run or resolve it.
+
+A command is offered only if the check that it would meet accepts it. No action has an override flag: work that needs one
+gets a note instead, because only a person can check its effects. `advice.rerun.caution` decides what precedes a command.
+"""
+
+import sqlite3
+from collections.abc import Collection, Iterable, Iterator
+from functools import partial
+from itertools import islice
+from typing import Final, NamedTuple, TypeAlias
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from fencepost.models.common import ActionForm, Launch
+from fencepost.models.once import UPSTREAM_SETTLED
+from fencepost.models.outstanding.outstanding_work import OutstandingForm, OutstandingGroupForm
+from fencepost.models.outstanding.resolutions import Outcome
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.periods import period_label
+from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import plain_reason
+from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
+from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
+from fencepost.runner.checkpoint.apply.rerun.follow_edit import has_earlier_definition
+from fencepost.runner.checkpoint.apply.rerun.reopen import check_rerun
+from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
+from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
+from fencepost.runner.checkpoint.states.occurrence import (
+    EARLIER_DEFINITION,
+    NOT_SUCCEEDED,
+    RESTORED,
+    UNKNOWN_TIMES,
+    is_reproducible,
+)
+from fencepost.runner.checkpoint.states.once import stamp_of
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
+from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX, Group
+from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.once import period_holders
+from fencepost.runner.management.advice.once.once_evidence import once_decides
+from fencepost.runner.management.advice.outstanding.outstanding_lists import OutstandingPage
+from fencepost.runner.management.advice.outstanding.surplus import advise_on_surplus
+from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
+from fencepost.runner.management.advice.rerun.caution import CautionReasons
+from fencepost.runner.management.advice.rerun.repeat_evidence import (
+    backfill_action,
+    caution_reasons_besides_attempts,
+    caution_reasons_of_occurrences,
+    caution_reasons_of_run,
+)
+from fencepost.runner.management.advice.rerun.rerun_advice import EDITED, rerun_action
+from fencepost.runner.management.forms import lost_work
+from fencepost.runner.management.forms.due_times import due_ms
+from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
+from fencepost.runner.shifted_runs import shifted_to
+from fencepost.worker.protocol import BACKGROUND, TaskTarget
+
+MAX_ITEMS: Final = 20
+MAX_GROUPS: Final = 100
+FIRST_BACKFILLED: Final = 100
+"""How many occurrences the printed backfill covers, if the range is too long for one."""
+
+_OVERRIDES: Final = "If it was not done, `fencepost docs jobs/run-work-again#overrides` explains how to run it."
+_UPSTREAM_SETTLED: Final = "Its upstream's work was done by another run or resolved as done, which did not start it."
+_WITHDRAWN: Final = "Its rerun was withdrawn before it started."
+_ASK_OWNER: Final = (
+    "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
+)
+_CHANGED: Final = "It changed while this list was read; see `fencepost show {}`."
+_DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
+_EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
+_UNKNOWN_TIMES: Final = (
+    "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
+    " Run the work that was due in this period under the old schedule, for example with `fencepost trigger`,"
+    " and then resolve the range."
+)
+_REFUSED_RERUNS: Final = {
+    HAS_SUCCEEDED: "reported_success",
+    STILL_ALIVE: "last_seen_running",
+    Launch.POSSIBLE.value: "after_backup",
+}
+"""The reason for caution of each refusal of a rerun that an override lifts."""
+
+
+class _Advice(NamedTuple):
+    """Whether and how an occurrence can be run. The reasons for caution are not part of `note`.
+
+    Attributes:
+        needs_choice: there is no action, but the note has the commands from which a person chooses.
+    """
+
+    note: str = ""
+    action: ActionForm | None = None
+    doubt: CautionReasons = CautionReasons()
+    needs_choice: bool = False
+
+
+UpstreamAdvice: TypeAlias = dict[tuple[int, RunCursor], _Advice]
+"""The advice for the upstream work of one response, by the checkpoint's revision and the work's key.
+
+That advice examines every dependant, so working it out again for each of them would cost their number squared.
+"""
+
+
+def without_polls(*_: object) -> bool:
+    """An `IsStillRunning` for readers that know no workers."""
+    return False
+
+
+def with_outstanding(
+    db: sqlite3.Connection,
+    form: StatusForm,
+    namespaces: Collection[str] | None,
+    wall_ms: int,
+    is_running: IsStillRunning,
+) -> StatusForm:
+    """Add the totals of outstanding work, its oldest occurrences and its first groups to a status."""
+    counts = outstanding_rows.count_by_namespace(db, namespaces)
+    if not counts:
+        return form
+    keys = outstanding_rows.oldest(db, namespaces, MAX_ITEMS + 1)
+    groups = list(islice(outstanding_rows.groups(db, namespaces), MAX_GROUPS + 1))
+    is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
+    now_ms = max(wall_ms, queries.head(db).now_ms)
+    records = [outstanding_rows.record_at(db, key) for key in keys[:MAX_ITEMS]]
+    upstreams, version = UpstreamAdvice(), form.cluster_version
+    describe_alone = partial(describe, db, is_running=is_running, version=version, upstreams=upstreams)
+    page = OutstandingPage(db, records, describe_alone)
+    return replace(
+        form,
+        outstanding=[item for item in map(page.describe, records) if item],
+        outstanding_counts=counts,
+        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running, version, upstreams)),
+        truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
+    )
+
+
+def describe_if_outstanding(
+    db: sqlite3.Connection,
+    record: Run | SkipRange,
+    is_running: IsStillRunning,
+    version: int,
+    upstreams: UpstreamAdvice | None = None,
+) -> OutstandingForm | UnsetType:
+    """Describe a record that a list has read. A page is rendered in steps, between which its job may be pruned."""
+    is_listed = is_outstanding(record) and queries.has_schedule(db, record.schedule_id)
+    if not is_listed:
+        return UNSET
+    form = describe(db, record, is_running, version, upstreams)
+    if isinstance(record, Run) and _has_changed(db, record):
+        # The mark is the present one, and would vouch for a change that the advice has not examined.
+        return form.without_command(_CHANGED.format(record.run_id))
+    return form
+
+
+def _has_changed(db: sqlite3.Connection, listed: Run) -> bool:
+    run = queries.run(db, listed.run_id)
+    return run is None or (run.revision, run.resolution) != (listed.revision, listed.resolution)
+
+
+def describe(
+    db: sqlite3.Connection,
+    record: Run | SkipRange,
+    is_running: IsStillRunning,
+    version: int,
+    upstreams: UpstreamAdvice | None = None,
+) -> OutstandingForm:
+    """Describe an outstanding run or skip range."""
+    return describe_cached(Commit.read_only(db, 0, version), record, is_running, {} if upstreams is None else upstreams)
+
+
+def describe_cached(
+    commit: Commit, record: Run | SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> OutstandingForm:
+    """Describe any unsuccessful run or skip range, from the rows that a read-only commit has cached."""
+    db, (schedule,) = commit.cache.db, commit.cache.load_schedules([record.schedule_id])
+    advice = _advise(commit, schedule, record, is_running, upstreams)
+    action = advice.action
+    is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
+    form = replace(
+        _without_advice(schedule, record),
+        may_have_run=advice.doubt.may_have_run,
+        reasons=advice.doubt.reasons,
+        guidance=_sentences(_note_time(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
+        action=action or UNSET,
+    )
+    command = resolve_command(db, record, "not_needed" if form.is_surplus else "done")
+    return replace(form, resolve_command=command).with_note(advice.doubt.caution)
+
+
+def _note_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
+    """Give the named period or the shifted time.
+
+    Without them, a person checks the effects of the wrong period, or an overdue payment seems to have days to spare.
+    """
+    shifted = _shifted_time(db, schedule, record)
+    if isinstance(record, SkipRange):
+        return f"The current definition shifts it to {shifted}." if shifted and record.count == 1 else None
+    if (stamp := stamp_of(record)) is not None and stamp.named_ms is not None:
+        return f"It was triggered for {period_label(stamp.once.per, stamp.period.first)}."
+    return f"It was shifted to {shifted}." if shifted else None
+
+
+def _shifted_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | UnsetType:
+    if isinstance(record, Run):
+        return shifted_to(record)
+    # A skip stores no shifted time, so this is the one that a backfill would have.
+    moved_ms = due_ms(coverage.root_of(db, schedule), record.first_ms)
+    return UNSET if moved_ms == record.first_ms else format_timestamp(moved_ms)
+
+
+def _without_advice(schedule: Schedule, record: Run | SkipRange) -> OutstandingForm:
+    spec = schedule.spec
+    is_range = isinstance(record, SkipRange) and record.first_ms < record.last_ms
+    return OutstandingForm(
+        namespace=spec.namespace,
+        schedule=None if spec.is_job else spec.name,
+        job_id=job_id(spec.name) if spec.is_job else None,
+        task=_task_of(schedule),
+        run_id=record.run_id if isinstance(record, Run) else None,
+        at=format_timestamp(outstanding_rows.key_of(record).at_ms),
+        until=format_timestamp(record.last_ms) if isinstance(record, SkipRange) and is_range else None,
+        count=record.count if isinstance(record, SkipRange) else 1,
+        state=record.state.value if isinstance(record, Run) else RunState.SKIPPED.value,
+        reason=plain_reason(record.reason),
+    )
+
+
+def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: Outcome = "done") -> str | None:
+    """Return the command that resolves a record; None if that would be refused, or it may still run."""
+    if isinstance(record, Run):
+        return format_resolve(record.run_id, outcome) if record.state in TERMINAL else None
+    schedule = queries.schedule_of_record(db, record)
+    if _is_in_future(db, schedule, record) or coverage.is_upstream_running(db, schedule, record.first_ms):
+        return None
+    return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}", outcome)
+
+
+def _advise(
+    commit: Commit, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> _Advice:
+    db = commit.cache.db
+    if isinstance(record, SkipRange):
+        advice = _advise_backfill(commit, schedule, record, is_running, upstreams)
+        # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
+        doubt = caution_reasons_of_occurrences(db, schedule, record.first_ms, record.last_ms)
+        return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
+    if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
+        doubt = _combine(_caution_reasons_for("unconfirmed"), caution_reasons_besides_attempts(db, record))
+        return _Advice("Attest it first: `fencepost unknown` prints the command.", None, doubt)
+    if record.state not in TERMINAL:
+        return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
+    if (advice_on_hold := _advise_on_hold(commit, schedule, record, is_running)) is not None:
+        return advice_on_hold
+    if record.is_delivery:
+        return _advise_redelivery(commit, record)
+    return _advise_rerun(commit, record, is_running)
+
+
+def _advise_on_hold(
+    commit: Commit, schedule: Schedule, record: Run | SkipRange, is_running: IsStillRunning
+) -> _Advice | None:
+    """Return the advice for work whose period of `once` is held, so that no plain rerun or backfill launches it."""
+    if not schedule.spec.once and (isinstance(record, SkipRange) or record.once is None):
+        return None
+    if (blocked := period_holders.find_block(commit, schedule, record)) is None:
+        return None
+    holder = period_holders.holder_run(commit, blocked.judgement.holder)
+    if blocked.is_match and holder is not None and holder.resolution is None and holder.state is not RunState.SUCCEEDED:
+        note = f"Run {holder.run_id} holds its period and does the same work, so the success of that run settles it."
+        if holder.state not in TERMINAL or is_outstanding(holder):
+            return _Advice(f"{note} See `fencepost show {holder.run_id}`.")
+        advice = _advise_redelivery(commit, holder) if holder.is_delivery else _advise_rerun(commit, holder, is_running)
+        if advice.action or advice.needs_choice:  # otherwise only force is left, as after its schedule's deletion
+            return advice._replace(note=_sentences(note, advice.note))
+    doubt = CautionReasons.of([period_holders.reason_of(commit, record, blocked)])
+    if isinstance(record, Run):
+        doubt = _combine(doubt, caution_reasons_of_run(commit.cache.db, record))
+    return _Advice(period_holders.advise_force(commit, schedule, record), None, doubt)
+
+
+def _advise_rerun(commit: Commit, run: Run, is_running: IsStillRunning) -> _Advice:
+    db = commit.cache.db
+    attempts = queries.attempts(db, run.run_id)
+    rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
+    is_listed = is_running(commit.head, run.run_id, attempts)
+    if is_listed:  # the owner would attach this evidence to the real request
+        rerun = replace(rerun, sign_of_life="a worker lists it as running")
+    refusal = check_rerun(commit, rerun)
+    if refusal is not None and refusal.reason in _REFUSED_RERUNS:
+        reasons = [ReasonForm(_REFUSED_RERUNS[refusal.reason])]
+        if attempts and attempts[-1].failure_kind == BACKGROUND:
+            reasons.append(ReasonForm("processes_killed"))
+        doubt = _combine(CautionReasons.of(reasons), caution_reasons_besides_attempts(db, run))
+        return _Advice(_sentences(_OVERRIDES, EDITED if has_earlier_definition(commit, run) else None), None, doubt)
+    if refusal is not None or is_listed is None:
+        # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
+        obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
+        return _Advice(obstacle, None, caution_reasons_of_run(db, run))
+    action, doubt, choice = rerun_action(commit, run)
+    if choice is not None:
+        return _Advice(choice, None, doubt, needs_choice=True)
+    return _Advice(EDITED if action.current else "", action, doubt)
+
+
+def _advise_redelivery(commit: Commit, run: Run) -> _Advice:
+    db = commit.cache.db
+    doubt = caution_reasons_of_run(db, run)
+    endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
+    if endpoint is None or endpoint.off:
+        obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
+        return _Advice(obstacle, None, doubt)
+    action = ActionForm(verb="redeliver", run_id=run.run_id).with_reasons(doubt.reasons)
+    return _Advice("", offer(commit, action), doubt)
+
+
+def _advise_backfill(
+    commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> _Advice:
+    if skip.reason == UNKNOWN_TIMES:
+        return _Advice(_UNKNOWN_TIMES)
+    db, head, version = commit.cache.db, commit.head, commit.version
+    classify = partial(coverage.classify, db, head, schedule, once_decides=once_decides(db, schedule, version))
+    verdict = classify(skip.first_ms)
+    if isinstance(verdict.record, Run):  # a range whose times are unknown keeps its bounds after a backfill
+        verdict = classify(skip.last_ms)
+    if isinstance(verdict.record, Run):
+        return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
+    if verdict.launch is Launch.POSSIBLE:
+        return _advise_override(db, schedule, skip, verdict.reason, version)
+    obstacles = {
+        _DELETED: schedule.deleted_ms is not None,
+        "A clock rewind left it in the future. It can be run or resolved after its time.": _is_in_future(
+            db, schedule, skip
+        ),
+        "It cannot be backfilled while the cluster is frozen.": head.frozen,
+        "It cannot be backfilled while its schedule is held.": schedule.is_held,
+        "Its schedule is now manual or in shadow mode, so it cannot be backfilled.": bool(
+            backfill_unsupported_reason(schedule, replays=True)
+        ),
+    }
+    if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
+        return _Advice(note)
+    if verdict.forbidden:
+        return _advise_upstream(commit, schedule, skip, is_running, upstreams)
+    return _advise_on_hold(commit, schedule, skip, is_running) or _backfill(commit, schedule, skip)
+
+
+def _is_in_future(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether a clock rewind has left a skip ahead. One that `shift` brought forward is in the past."""
+    now_ms = queries.head(db).now_ms
+    return skip.last_ms > now_ms and skip.last_ms > coverage.nominal_present_ms(db, schedule, now_ms)
+
+
+def _advise_override(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None, version: int
+) -> _Advice:
+    """Return the advice for a range that only a forced backfill runs."""
+    doubt = _caution_reasons_for("after_backup" if reason == RESTORED else "possibly_launched")
+    if skip.reason == UPSTREAM_SETTLED:  # for example, a change of zone makes it look like a repeat
+        force = period_holders.advise_force(Commit.read_only(db, 0, version), schedule, skip)
+        return _Advice(_sentences(_UPSTREAM_SETTLED, force), None, doubt)
+    is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
+    # Whoever forces an outstanding upstream wants its dependants too, so they must not be closed as not needed first.
+    blocker = _find_blocker(db, schedule, skip) if is_covered else None
+    awaits_decision = blocker is not None and is_outstanding(blocker[1])
+    if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
+        return _Advice(advise_on_surplus(db, schedule, skip, version), None, _caution_reasons_for("repeats_period"))
+    return _Advice(_OVERRIDES, None, doubt)
+
+
+def _backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> _Advice:
+    """Return the backfill of a range that never launched, or of as much of it as one request can run."""
+    db = commit.cache.db
+    note, last_ms = _UPSTREAM_SETTLED if skip.reason == UPSTREAM_SETTLED else "", skip.last_ms
+    has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
+    first_ms = _first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
+    if first_ms is None:
+        return _Advice(_EXCLUDED)
+    root = coverage.root_of(db, schedule)  # a dependant has the times of its chain's calendar
+    if skip.count > 2 and not is_reproducible(root, skip):  # noqa: PLR2004 - a range stores its two ends
+        note = "Only the first and last of these times are known, so the backfill runs only those."
+    elif skip.count > MAX_WAITING:
+        note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
+        last_ms = min(last_ms, _nth_occurrence_ms(root, first_ms, FIRST_BACKFILLED))
+    action = offer(commit, backfill_action(db, schedule, first_ms, last_ms))
+    return _Advice(note, action, CautionReasons(action.reasons))
+
+
+def _first_backfilled_ms(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, *, has_known_times: bool
+) -> int | None:
+    """Return the first time of a range that a backfill would run; None if the schedule has excluded all of them since."""
+    if not (schedule.spec.exclude or schedule.spec.calendars):
+        return skip.first_ms
+    if schedule.moves is not None:  # after `shift`, an outstanding occurrence is owed although its date is excluded
+        return skip.first_ms
+    try:
+        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        found = next_run(timing, skip.first_ms - 1) if has_known_times else None
+        times_ms = [found.at_ms] if found is not None and found.at_ms <= skip.last_ms else []
+        for end_ms in (skip.first_ms, skip.last_ms):  # these run even if the calendar no longer has them
+            due = next_occurrence(timing, end_ms - 1)
+            is_excluded = due is not None and due.at_ms == end_ms and due.skipped is not None
+            if not is_excluded and not isinstance(queries.run_or_skip_at(db, schedule.schedule_id, end_ms), Run):
+                times_ms.append(end_ms)
+    except BadExpression:
+        return skip.first_ms
+    return min(times_ms, default=None)
+
+
+def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
+    try:
+        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        return max((each.at_ms for each in islice(occurrences(timing, first_ms - 1), n)), default=first_ms)
+    except BadExpression:
+        return first_ms
+
+
+def _advise_upstream(
+    commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+) -> _Advice:
+    """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
+    db = commit.cache.db
+    found = _find_blocker(db, schedule, skip)
+    if found is None or found[1].resolution is not None:
+        return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
+    upstream, record = found
+    key = commit.head.revision, outstanding_rows.key_of(record)
+    if key not in upstreams:
+        upstreams[key] = _advise(commit, upstream, record, is_running, upstreams)
+    name, advice = upstream.spec.qualified_name, upstreams[key]
+    if isinstance(record, Run) and record.state not in TERMINAL:
+        return _Advice(f"It waits for run {record.run_id} of {name}.")
+    if not _is_started_by(db, schedule, upstream, skip.first_ms):
+        return _Advice(
+            f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
+            " because its chain is paused or has changed."
+        )
+    doubt = CautionReasons.of(replace(each, upstream=name) for each in advice.doubt.reasons)
+    if advice.needs_choice:
+        return _Advice(f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, doubt)
+    if (action := advice.action) is None:
+        return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
+    own = caution_reasons_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
+    of_command = CautionReasons.of(replace(each, upstream=name) for each in action.reasons)
+    action = action.with_reasons(_combine(of_command, own).reasons)
+    note = f"It waits for {name} to succeed for this time, so the command runs that."
+    return _Advice(_sentences(note, advice.note), action, _combine(doubt, own))
+
+
+def _caution_reasons_for(code: str) -> CautionReasons:
+    return CautionReasons.of([ReasonForm(code)])
+
+
+def _combine(first: CautionReasons, second: CautionReasons) -> CautionReasons:
+    """Add the reasons of `second` that `first` lacks. An upstream's already include most of its dependant's."""
+    known = set(map(_facts_of, first.reasons))
+    added = [each for each in second.reasons if _facts_of(each) not in known]
+    if ReasonForm("after_backup") in known:  # which says the same
+        added = [each for each in added if each.code != "restored"]
+    return CautionReasons.of([*first.reasons, *added]) if added else first
+
+
+def _facts_of(reason: ReasonForm) -> ReasonForm:
+    return replace(reason, text=None, upstream=None, dependants=())
+
+
+def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedule, at_ms: int) -> bool:
+    """Return whether a success of `upstream` for this time still passes down the chain to `dependant`."""
+    success = Upstream(run_id="", at_ms=at_ms, succeeded=True, is_backfilled=True)
+    link: Schedule | None = dependant
+    while link is not None and link.schedule_id != upstream.schedule_id:
+        if not link.enabled or not is_followed(link, success, VERSION):
+            return False
+        link = coverage.upstream_of(db, link)
+    return link is not None
+
+
+def _find_blocker(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange
+) -> tuple[Schedule, Run | SkipRange] | None:
+    """Return the nearest upstream record of a skip's first time that does not itself wait for its upstream."""
+    record: Run | SkipRange | None = skip
+    while isinstance(record, SkipRange) and (record is skip or _still_waits(db, schedule, record, skip.first_ms)):
+        if record.blocked_by is not None:
+            record = queries.run(db, record.blocked_by)
+        elif (upstream := coverage.upstream_of(db, schedule)) is not None:
+            record = queries.run_or_skip_at(db, upstream.schedule_id, skip.first_ms)
+            if record is None:  # that schedule waits too, as it does once its resolution is undone
+                record = coverage.awaited_run(db, upstream, skip.first_ms)
+        else:
+            return None
+        record = period_holders.awaited_holder(db, record) or record
+        if record is not None:
+            schedule = queries.schedule_of_record(db, record)
+    return None if record is None else (schedule, record)
+
+
+def _still_waits(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, at_ms: int) -> bool:
+    """Return whether a skipped occurrence needs its upstream. Once that work is done, it needs a backfill instead."""
+    if skip.reason != NOT_SUCCEEDED or skip.resolution is not None:
+        return False
+    return coverage.classify(db, queries.head(db), schedule, at_ms).launch is not Launch.NEVER
+
+
+def group_forms(
+    db: sqlite3.Connection,
+    groups: Iterable[Group],
+    now_ms: int,
+    is_running: IsStillRunning,
+    version: int,
+    upstreams: UpstreamAdvice,
+) -> Iterator[OutstandingGroupForm]:
+    """Describe those of these groups that still exist, with a few seeks each."""
+    for group in groups:
+        if (newest := outstanding_rows.newest(db, group)) is None:
+            continue
+        revision, record = newest
+        form = group_without_advice(db, group, revision, record, now_ms)
+        first = outstanding_rows.first_of_work(db, group)
+        since = _shifted_time(db, queries.schedule_of_record(db, first), first) or format_timestamp(
+            outstanding_rows.key_of(first).at_ms
+        )
+        yield replace(form, latest=describe(db, record, is_running, version, upstreams), since=since)
+
+
+def group_without_advice(
+    db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
+) -> OutstandingGroupForm:
+    """Describe a group from its `outstanding.newest`, without the notes and commands, which cost far more."""
+    is_job, schedule = group.work.startswith(TASK_PREFIX), queries.schedule_of_record(db, record)
+    form = OutstandingGroupForm(
+        namespace=group.namespace,
+        name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
+        schedule_id=None if is_job else group.work,
+        stage=group.stage,
+        count=group.occurrences,
+        latest=_without_advice(schedule, record),
+        revision=revision,
+        is_by_default=is_job and schedule.spec.is_required_by_default,
+    )
+    return _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)
+
+
+def _with_run(db: sqlite3.Connection, form: OutstandingGroupForm, run: Run, now_ms: int) -> OutstandingGroupForm:
+    attempts = queries.attempts(db, run.run_id)
+    is_held_unknown = form.stage == "unknown" and run.ended_ms is None
+    is_reviewed = run.state is RunState.QUIESCED and lost_work.is_under_review(attempts, now_ms)
+    return replace(form, worker=attempts[-1].worker if is_held_unknown else None, is_under_review=is_reviewed)
+
+
+def _with_upstream(db: sqlite3.Connection, form: OutstandingGroupForm, skip: SkipRange) -> OutstandingGroupForm:
+    """Name the upstream schedule, if a condition of its own reports the occurrence that this one waits for."""
+    found = _find_blocker(db, queries.schedule_of_record(db, skip), skip) if skip.reason == NOT_SUCCEEDED else None
+    if found is None or found[1].resolution is not None:
+        return form
+    upstream, record = found
+    state = record.state if isinstance(record, Run) else RunState.SKIPPED
+    if state not in TERMINAL and state is not RunState.UNKNOWN:
+        problem = "running"
+    elif is_outstanding(record):
+        problem = "outstanding"
+    elif state in {RunState.FAILED, RunState.QUIESCED, RunState.UNKNOWN} or record.reason == MISSED_WINDOW:
+        problem = "unhealthy"
+    else:
+        return form
+    return replace(form, upstream=upstream.spec.name, upstream_task=_task_of(upstream), upstream_problem=problem)
+
+
+def _sentences(*parts: str | None) -> str:
+    return " ".join(filter(None, parts))
+
+
+def _task_of(schedule: Schedule) -> str | None:
+    return schedule.spec.target.task if isinstance(schedule.spec.target, TaskTarget) else None
+
+
+def _span(first_ms: int, last_ms: int) -> str:
+    return f"--from {format_timestamp(first_ms)} --to {format_timestamp(last_ms)}"

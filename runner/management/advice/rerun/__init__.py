@@ -1,0 +1,1 @@
+"""The cautions and warnings of reruns, backfills and triggers."""

@@ -1,0 +1,537 @@
+"""Reads the evidence by which `advice.rerun.caution` decides whether running past work may repeat an effect.
+
+The *period* of an occurrence begins at the occurrence before it, because a person may do the work early. It has no end,
+because a person may make up for the work at any later time. Every search is bounded, and one that stops early counts
+as doubt.
+"""
+
+import sqlite3
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.common import ActionForm
+from fencepost.models.once import PERIOD_OMITTED
+from fencepost.models.outstanding.resolutions import DONE
+from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.runner.checkpoint.apply.rerun.marks import is_settled
+from fencepost.runner.checkpoint.apply.retries.retry_lists import was_list_shortened
+from fencepost.runner.checkpoint.apply.runs.new_run import repeat_policy
+from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
+from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
+from fencepost.runner.checkpoint.states.once import stamp_of
+from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
+from fencepost.runner.checkpoint.states.resolution import is_done, resolution_of
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import events
+from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.recovery import time_jumps
+from fencepost.runner.checkpoint.tables.rerun import nearby_runs
+from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
+from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.checkpoint.tables.webhooks.deliveries import may_have_been_delivered
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
+from fencepost.runner.local_dates import Dates, local_date, period_dates
+from fencepost.runner.management.advice.once import once_evidence
+from fencepost.runner.management.advice.rerun import caution
+from fencepost.runner.management.advice.rerun.caution import CautionReasons, Evidence, OtherRun
+from fencepost.runner.management.advice.rerun.early_occurrences import earlier_time_ms
+from fencepost.runner.management.advice.rerun.edit_history import edits_since, removal_ms
+from fencepost.runner.management.advice.rerun.manual_params import have_other_params
+from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
+from fencepost.runner.management.advice.rerun.same_work import find_same_work
+from fencepost.runner.management.advice.rerun.waiting_occurrences import find_awaited_run
+from fencepost.runner.management.forms import lost_work
+from fencepost.runner.owner.local_times import occurrence_offset_s
+from fencepost.runner.schedule_spec import After, Manual
+
+MAX_DEPENDANTS: Final = 64
+"""How many schedules down a chain are searched."""
+_OVERLAP_REASONS: Final = frozenset({"overlap", "queue_full", "superseded"})
+
+Span = tuple[int, int]
+
+
+def caution_reasons_of_run(db: sqlite3.Connection, run: Run) -> CautionReasons:
+    """Decide about the rerun or redelivery of a finished run."""
+    return _decide_of_run(db, _evidence_of_run(db, run), run)
+
+
+def examine_run(commit: Commit, run: Run) -> tuple[CautionReasons, str | None]:
+    """Return `caution_reasons_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
+    db, evidence = commit.cache.db, _evidence_of_cached_run(commit, run)
+    return _decide_of_run(db, evidence, run), find_same_work(db, evidence, run)
+
+
+def caution_reasons_of_cached_run(commit: Commit, run: Run) -> CautionReasons:
+    """Return `caution_reasons_of_run` without reading the run's rows again, since a list may have thousands of runs."""
+    return _decide_of_run(commit.cache.db, _evidence_of_cached_run(commit, run), run)
+
+
+def caution_reasons_besides_attempts(db: sqlite3.Connection, run: Run) -> CautionReasons:
+    """Decide about a rerun without regard to the run's own attempts."""
+    return _decide_of_run(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False), run)
+
+
+def caution_reasons_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> CautionReasons:
+    """Return the doubt that these attempts of a run raise, if it is not idempotent."""
+    if not is_harmful_to_repeat(commit, run):
+        return CautionReasons()
+    return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts)))
+
+
+def _decide(db: sqlite3.Connection, evidence: Evidence) -> CautionReasons:
+    return caution.decide(_with_rewinds(db, evidence))
+
+
+def _decide_of_run(db: sqlite3.Connection, evidence: Evidence, run: Run) -> CautionReasons:
+    """Decide, and mark the named runs that have other parameters. Only those few are read."""
+    decided = _decide(db, evidence)
+    if not evidence.other_runs:
+        return decided
+    return CautionReasons.of(_compare_params(db, run, each) for each in decided.reasons)
+
+
+def _compare_params(db: sqlite3.Connection, run: Run, reason: ReasonForm) -> ReasonForm:
+    if reason.code != "other_run" or reason.run_id is None or reason.dependants:
+        return reason
+    other = queries.run(db, reason.run_id)
+    return replace(reason, has_other_params=other is not None and have_other_params(db, run, other))
+
+
+def _with_rewinds(db: sqlite3.Connection, evidence: Evidence) -> Evidence:
+    """Add which times of the evidence a rewind has replaced with its own."""
+    times_ms = (evidence.restored_ms, evidence.retimed_ms)
+    rewinds_ms = [each for each in times_ms if each is not None and time_jumps.has_rewind_to(db, each)]
+    dependants = {name: _with_rewinds(db, each) for name, each in evidence.dependants.items()}
+    return replace(evidence, rewinds_ms=rewinds_ms, dependants=dependants)
+
+
+def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
+    head, schedule, attempts = queries.head(db), _schedule(db, run.schedule_id), queries.attempts(db, run.run_id)
+    return _evidence_of_rows(db, head, schedule, run, attempts)
+
+
+def _evidence_of_cached_run(commit: Commit, run: Run) -> Evidence:
+    cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
+    return _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
+
+
+def _evidence_of_rows(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]
+) -> Evidence:
+    if run.is_job or run.is_notification:  # it has no period, and no other run
+        evidence = Evidence(restored_ms=_if_since(head.restored_ms, run.created_ms))
+    elif run.scheduled_for_ms is None:
+        evidence = _evidence_for_manual_run(db, head, schedule, run)
+    else:
+        due_ms = (run.scheduled_for_ms, run.scheduled_for_ms)
+        overlaps = _find_overlaps(db, run.schedule_id, due_ms, [due_ms, *_busy_spans(run, attempts)])
+        if not overlaps and run.reason in _OVERLAP_REASONS:
+            overlaps = [OtherRun("overlapping", None)]
+        evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
+    if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
+        evidence = replace(evidence, restored_ms=head.restored_ms)
+    return replace(
+        _under_once(db, schedule, evidence, run),
+        is_forced=run.backlog == "forced",
+        is_partly_done=events.is_partly_done(db, run),
+        effects=() if run.is_delivery else _effects(head, schedule, run, attempts),
+        is_idempotent=_is_idempotent(run, schedule),
+        may_be_delivered=may_have_been_delivered(db, run),
+    )
+
+
+def caution_reasons_of_occurrences(
+    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, resolves_upstream: bool = False
+) -> CautionReasons:
+    """Decide about a backfill of the occurrences in an inclusive span that never launched.
+
+    Args:
+        resolves_upstream: the request is about to resolve their upstream as done.
+    """
+    return _decide(db, _evidence_of_occurrences(db, schedule, (first_ms, last_ms), resolves_upstream=resolves_upstream))
+
+
+def examine_occurrences(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> tuple[CautionReasons, str | None]:
+    """Return `caution_reasons_of_occurrences`, and any unfinished run with the same work."""
+    evidence = _evidence_of_occurrences(db, schedule, due_ms, resolves_upstream=False)
+    return _decide(db, evidence), find_same_work(db, evidence, due_ms[0])
+
+
+def _evidence_of_occurrences(
+    db: sqlite3.Connection, schedule: Schedule, due_ms: Span, *, resolves_upstream: bool
+) -> Evidence:
+    overlaps = _find_blockers(db, schedule, due_ms) + _find_overlaps(db, schedule.schedule_id, due_ms, [due_ms])
+    head = queries.head(db)
+    evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
+    edits = edits_since(db, schedule, earlier_time_ms(db, schedule, due_ms[0]), head.now_ms)
+    upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
+    return replace(_under_once(db, schedule, evidence, due_ms), edits=edits, upstream_run=upstream_run)
+
+
+def _find_upstream_run(
+    db: sqlite3.Connection, dependant: Schedule, due_ms: Span, *, is_resolving: bool
+) -> RunSummary | None:
+    """Return a manual run of the upstream that finished after its resolution or has yet to, unless one succeeded.
+
+    `trigger` advises resolving a waiting occurrence at once, so "done" can come before the work.
+    """
+    if (upstream := coverage.upstream_of(db, dependant)) is None:
+        return None
+    resolved_ms = [MAX_TIMESTAMP_MS] if is_resolving else []  # only unfinished runs can finish after this request
+    for at_ms in set(due_ms):
+        record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
+        resolution = None if record is None else resolution_of(record)
+        if resolution is not None and resolution.outcome == DONE:
+            resolved_ms.append(resolution.at_ms)
+    if not resolved_ms:
+        return None
+    runs = nearby_runs.manual(db, upstream.schedule_id, max(resolved_ms))
+    return None if any(each.is_success for each in runs) else next(iter(runs), None)
+
+
+def backfill_action(
+    db: sqlite3.Connection,
+    schedule: Schedule,
+    first_ms: int,
+    last_ms: int,
+    *,
+    include_skipped: bool = True,
+    resolves_upstream: bool = False,
+) -> ActionForm:
+    """Return the backfill of an inclusive span, with its caution."""
+    action = ActionForm(
+        verb="backfill",
+        schedule=schedule.spec.qualified_name,
+        first=format_timestamp(first_ms),
+        last=format_timestamp(last_ms),
+        include_skipped=include_skipped,
+    )
+    doubt = caution_reasons_of_occurrences(db, schedule, first_ms, last_ms, resolves_upstream=resolves_upstream)
+    return action.with_reasons(doubt.reasons)
+
+
+def is_in_doubt(commit: Commit, run: Run) -> bool:
+    """Return whether `caution_reasons_of_run` has a caution. Most runs of a bulk rerun show that by their cached attempts."""
+    effects = _cached_effects(commit, run, commit.cache.attempts(run.run_id))
+    own = Evidence(effects=effects, is_idempotent=_is_idempotent(run, commit.cache.schedule_of(run)))
+    # Not `commit.tables`: its flush would evict the finished runs.
+    return caution.decide(own).caution is not None or caution_reasons_of_run(commit.cache.db, run).caution is not None
+
+
+def needs_single_rerun(commit: Commit, run: Run) -> bool:
+    """Return whether a bulk rerun passes over a run, because it is not idempotent and its work may be done."""
+    if not is_harmful_to_repeat(commit, run):
+        return False
+    if _cached_effects(commit, run, commit.cache.attempts(run.run_id)):
+        return True
+    return events.is_partly_done(commit.cache.db, run) or find_making_up_run(commit, run) is not None
+
+
+def find_making_up_run(commit: Commit, run: Run) -> Run | None:
+    """Return a manual run with a run's period and parameters that has since succeeded, or is unfinished.
+
+    Under `once` there is none, because the permit decides between the two, and such a success settles the run.
+    """
+    db, schedule = commit.cache.db, commit.cache.schedule_of(run)  # a flush would evict the finished runs
+    if run.is_job or run.is_notification or schedule.spec.once:
+        return None
+    # An omitted period gets its run only at its former time. The apply's warning may have been acted on before then.
+    since_ms = 0 if run.reason == PERIOD_OMITTED else run.created_ms
+    others = (each for each in nearby_runs.manual(db, run.schedule_id, since_ms) if each.run_id != run.run_id)
+    for manual in _runs(db, (each.run_id for each in others if each.is_success or each.state not in TERMINAL)):
+        period = ManualPeriod(db, schedule, manual)
+        has_period = period.has_calendar and period.may_do_work_of(period.time_of_run(run))
+        if has_period and not have_other_params(db, run, manual):
+            return manual
+    return None
+
+
+def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:
+    """Return whether a run is not idempotent, by a declaration or by default."""
+    schedule = commit.cache.schedule_of(run)
+    if effective_idempotent(run, schedule.spec) is False:
+        return True
+    if run.is_delivery or run.is_notification:
+        return False
+    return commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT) and not _is_idempotent(run, schedule)
+
+
+def _is_idempotent(run: Run, schedule: Schedule) -> bool:
+    """Return whether the run and its schedule both say so. After an edit, the advice may run the current definition."""
+    return effective_idempotent(run, schedule.spec) is True and schedule.spec.idempotent is True
+
+
+def _cached_effects(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
+    return _effects(commit.head, commit.cache.schedule_of(run), run, attempts)
+
+
+def _stored_effects(db: sqlite3.Connection, run: Run) -> list[Attempt]:
+    return _effects(queries.head(db), _schedule(db, run.schedule_id), run, queries.attempts(db, run.run_id))
+
+
+def _effects(head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
+    if lost_work.never_launched(head, attempts):
+        return []
+    policy = repeat_policy(run)
+    is_shortened = was_list_shortened(run, schedule)
+    return [attempt for attempt in attempts if may_have_had_effect(policy, attempt, is_list_shortened=is_shortened)]
+
+
+def _evidence_for_period(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlaps: list[OtherRun]
+) -> Evidence:
+    since_ms = _period_start_ms(db, schedule, due_ms[0])
+    first_ms = earlier_time_ms(db, schedule, due_ms[0])
+    since_ms = min(since_ms, first_ms)  # `shift` can make it due before the previous scheduled time
+    evidence = _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0])
+    if evidence.restored_ms is None and _was_due_at_restore(db, head, schedule, due_ms):
+        evidence = replace(evidence, restored_ms=head.restored_ms)
+    started, has_more = _find_started_dependants(db, schedule, due_ms)
+    return replace(
+        evidence,
+        other_runs=[
+            *_find_manual_runs(db, schedule.schedule_id, since_ms),
+            *overlaps,
+            *_find_retimed(db, schedule, due_ms),
+        ],
+        removed_ms=removal_ms(db, schedule, first_ms, due_ms[1]),
+        dependants={
+            each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
+        },
+        has_more_dependants=has_more,
+    )
+
+
+def _evidence_of_dependant(
+    db: sqlite3.Connection, head: Head, dependant: Schedule, since_ms: int, due_ms: Span
+) -> Evidence:
+    """Return the evidence for the occurrences that an upstream's success would start. They share its period."""
+    schedule_id = dependant.schedule_id
+    overlaps = _find_overlaps(db, schedule_id, due_ms, [due_ms])
+    first_ms = earlier_time_ms(db, dependant, due_ms[0])
+    evidence = replace(
+        _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
+        other_runs=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
+        removed_ms=removal_ms(db, dependant, first_ms, due_ms[1]),
+        edits=edits_since(db, dependant, first_ms, head.now_ms),
+    )
+    return _under_once(db, dependant, evidence, due_ms)
+
+
+def _was_due_at_restore(db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span) -> bool:
+    """Return whether the chain's first schedule may have a record of these times that a restore kept or caused.
+
+    Times alone do not show that after a rewind, which moves the restore's time back, but not those of early work.
+    """
+    if head.restored_ms is None:
+        return False
+    root, restore_revision = coverage.root_of(db, schedule), coverage.restore_revision(db)
+    skips = coverage.skips_within(db, root.schedule_id, *due_ms, MAX_NEARBY)
+    if any(each.reason == RESTORED or each.line_revision <= restore_revision for each in skips):
+        return True
+    revisions = nearby_runs.created_revisions(db, root.schedule_id, due_ms)
+    if any(each is not None and each <= restore_revision for each in revisions):
+        return True
+    has_unread_records = MAX_NEARBY in {len(skips), len(revisions)}
+    has_early_work = any(first_ms <= due_ms[1] and due_ms[0] <= last_ms for first_ms, last_ms in root.early_spans_ms)
+    return has_unread_records and has_early_work
+
+
+def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run) -> Evidence:
+    """A manual run has no period of its own. It may stand for the latest occurrence, or for a later one."""
+    since_ms = nearby_runs.first_candidate_ms(db, run.schedule_id, run.created_ms)
+    scheduled = nearby_runs.scheduled_from(db, run.schedule_id, since_ms)
+    instant_ms = (run.created_ms, run.created_ms)
+    other_runs = [
+        *_find_manual_runs(db, run.schedule_id, since_ms, besides=run.run_id),
+        *_find_earlier_successes(db, run, since_ms),
+        *_other_runs_among(db, "scheduled", scheduled),
+        *_find_overlaps(db, run.schedule_id, instant_ms, [instant_ms]),
+    ]
+    evidence = _evidence_of_schedule(db, head, schedule, since_ms, run.created_ms)
+    # `keep` prunes scheduled runs sooner than retention prunes manual ones.
+    has_lost_runs = _if_since(schedule.pruned_before_ms, run.created_ms) is not None
+    # Another run that has done nothing yet can have advice of its own, and a person may follow both.
+    # Of two manual runs, the earlier one finds the later, and one caution is enough.
+    has_later_run = any(each.run_id != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
+    may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
+    evidence = replace(evidence, other_runs=other_runs, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
+    if not isinstance(schedule.spec.trigger, After):
+        return evidence
+    # An occurrence that waits for its upstream has no run yet, so `other_runs` cannot name it.
+    awaited = find_awaited_run(Commit.read_only(db, head.now_ms, VERSION), schedule)
+    return evidence if awaited is None else replace(evidence, awaited_run=_summarize(awaited))
+
+
+def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) -> list[OtherRun]:
+    """Return the manual runs that may already have made up for a failure that this run was meant to make up for."""
+    failure_ms = nearby_runs.first_open_failure_ms(db, run.schedule_id, run.created_ms)
+    if failure_ms is None:
+        return []
+    successes = (each for each in nearby_runs.manual(db, run.schedule_id, failure_ms) if each.is_success)
+    return [OtherRun("manual", each) for each in successes if each.ended_ms is not None and each.ended_ms < before_ms]
+
+
+def _evidence_of_schedule(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, since_ms: int, at_ms: int
+) -> Evidence:
+    """Return the reasons for which another run may have done work that was due at `at_ms`, without a record of it."""
+    # A dependant has the times of the schedule at the start of its chain.
+    retimed = filter(_was_retimed, (schedule, coverage.root_of(db, schedule)))
+    retimed_ms = max((coverage_of(each).retimed_ms for each in retimed), default=None)
+    # Only retention deletes manual runs, whereas `keep` also advances `pruned_before_ms`.
+    is_past_retention = at_ms + schedule.spec.retention_s * 1_000 <= head.now_ms
+    return Evidence(
+        restored_ms=_if_since(head.restored_ms, since_ms),
+        retimed_ms=_if_since(retimed_ms, since_ms),
+        max_runs=schedule.spec.max_runs,
+        is_pruned=is_past_retention and _if_since(schedule.pruned_before_ms, at_ms) is not None,
+    )
+
+
+def _was_retimed(schedule: Schedule) -> bool:
+    """Return whether a schedule's times have changed, or it left a run out by replacing one with other times."""
+    covered = coverage_of(schedule)
+    return covered.retimed_ms != covered.created_ms or schedule.left_out_ms is not None
+
+
+def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int:
+    """Return the time of the previous occurrence or, if none is recorded, the earliest that it can have had."""
+    starts_ms = (
+        nearby_runs.previous_occurrence_ms(db, schedule.schedule_id, at_ms),
+        coverage_of(schedule).created_ms,
+        schedule.pruned_before_ms,
+    )
+    return max((each for each in starts_ms if each is not None and each < at_ms), default=at_ms)
+
+
+def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[OtherRun]:
+    other_runs = _other_runs_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
+    return [each for each in other_runs if each.run is None or each.run.run_id != besides]
+
+
+def _under_once(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, work: Run | Span) -> Evidence:
+    """Leave out what `once` rules out for a run, or for the occurrences of a span."""
+    once = schedule.spec.once
+    if not once:
+        return evidence
+    if isinstance(work, Run):
+        stamp = stamp_of(work)
+        # A forced manual run may have been meant for any period.
+        if stamp is None or stamp.is_guess or (work.scheduled_for_ms is None and stamp.force is not None):
+            return evidence
+        return once_evidence.narrow(db, schedule, evidence, period_dates(once.per, stamp.day), work.run_id)
+    first_s, last_s = (occurrence_offset_s(db, schedule, at_ms) for at_ms in work)
+    if first_s is None or last_s is None:
+        return evidence
+    first, last = local_date(work[0], first_s), local_date(work[1], last_s)
+    dates = Dates(period_dates(once.per, first).first, period_dates(once.per, last).last)
+    narrowed = once_evidence.narrow(db, schedule, evidence, dates)
+    if work[0] < coverage_of(schedule).created_ms:  # `once` has no record of who did the work until then
+        return replace(narrowed, retimed_ms=evidence.retimed_ms)
+    return narrowed
+
+
+def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:
+    """Return the runs of the same period under the schedule's earlier or later times."""
+    other_runs = []
+    for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *due_ms):
+        other_runs += _other_runs_among(db, "scheduled", nearby_runs.scheduled_from(db, schedule_id, first_ms, last_ms))
+    return other_runs
+
+
+def _other_runs_among(db: sqlite3.Connection, kind: caution.OtherRunKind, runs: Sequence[RunSummary]) -> list[OtherRun]:
+    """Return the runs that may have done any work, or still can. Attempts are costly, so only the first are ruled out."""
+    other_runs = [OtherRun(kind, run) for n, run in enumerate(runs, 1) if n >= MAX_NEARBY or _may_do_work(db, run)]
+    return [*other_runs, OtherRun(kind, None)] if len(runs) == MAX_SUMMARIES else other_runs
+
+
+def _may_do_work(db: sqlite3.Connection, summary: RunSummary) -> bool:
+    if summary.state not in TERMINAL or summary.is_success:
+        return True
+    run = queries.run(db, summary.run_id)
+    return run is None or bool(_stored_effects(db, run))
+
+
+def _find_blockers(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:
+    """Return the runs in whose favor the overlap policy skipped some of these occurrences."""
+    skips = coverage.skips_within(db, schedule.schedule_id, *due_ms, MAX_NEARBY)
+    other_runs = [OtherRun("overlapping", None)] if len(skips) == MAX_NEARBY else []
+    for skip in (each for each in skips if each.reason in _OVERLAP_REASONS):
+        blocker = None if skip.blocked_by is None else queries.run(db, skip.blocked_by)
+        summary = None if blocker is None else _summarize(blocker)
+        if summary is None or _may_do_work(db, summary):
+            other_runs.append(OtherRun("overlapping", summary))
+    return other_runs
+
+
+def _find_overlaps(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans: Sequence[Span]) -> list[OtherRun]:
+    """Return the runs of neighbouring occurrences that were executing during one of these spans."""
+    open_ms = (min(first_ms for first_ms, _ in spans), max(last_ms for _, last_ms in spans))
+    other_runs = []
+    for run in _runs(db, nearby_runs.around(db, schedule_id, due_ms, open_ms)):
+        for start_ms, end_ms in map(_attempt_span, _stored_effects(db, run)):
+            if any(start_ms < last_ms and first_ms < end_ms for first_ms, last_ms in spans):
+                other_runs.append(OtherRun("overlapping", _summarize(run)))
+                break
+    return other_runs
+
+
+def _summarize(run: Run) -> RunSummary:
+    return RunSummary(run.run_id, run.state, run.ended_ms, is_done(run))
+
+
+def _busy_spans(run: Run, attempts: Sequence[Attempt]) -> list[Span]:
+    """Return when a run was executing or, if it has no attempt, waiting."""
+    return list(map(_attempt_span, attempts)) or [(run.created_ms, run.ended_ms or MAX_TIMESTAMP_MS)]
+
+
+def _attempt_span(attempt: Attempt) -> Span:
+    return attempt.claimed_ms, attempt.ended_ms or MAX_TIMESTAMP_MS
+
+
+def _find_started_dependants(db: sqlite3.Connection, upstream: Schedule, due_ms: Span) -> tuple[list[Schedule], bool]:
+    """Return the schedules down the chain that a success for these times would start, and whether there may be more."""
+    started = []
+    waiting = deque(nearby_runs.dependants(db, *upstream.spec.full_name))
+    for _ in range(MAX_DEPENDANTS):
+        if not waiting:
+            break
+        dependant = _schedule(db, waiting.popleft())
+        if is_settled(db, dependant.schedule_id, due_ms):
+            continue  # it is not started again, so neither are its own dependants
+        started.append(dependant)
+        waiting += nearby_runs.dependants(db, *dependant.spec.full_name)
+    return started, bool(waiting)
+
+
+def down_chain(db: sqlite3.Connection, schedule_id: str) -> Iterator[Schedule]:
+    """Yield a schedule, and then up to `MAX_DEPENDANTS` of its direct and indirect dependants, nearest first."""
+    waiting = deque([schedule_id])
+    for _ in range(1 + MAX_DEPENDANTS):
+        if waiting and (schedule := queries.schedule(db, waiting.popleft())) is not None:
+            yield schedule
+            waiting += nearby_runs.dependants(db, *schedule.spec.full_name)
+
+
+def _if_since(at_ms: int | None, since_ms: int) -> int | None:
+    return at_ms if at_ms is not None and at_ms >= since_ms else None
+
+
+def _runs(db: sqlite3.Connection, run_ids: Iterable[str]) -> Iterable[Run]:
+    return filter(None, (queries.run(db, run_id) for run_id in run_ids))
+
+
+def _schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule:
+    schedule = queries.schedule(db, schedule_id)
+    assert schedule is not None, "a schedule's row outlives its records"
+    return schedule

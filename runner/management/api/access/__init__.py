@@ -1,0 +1,1 @@
+"""Credentials, the audit log, and what each caller may see."""

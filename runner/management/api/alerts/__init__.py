@@ -1,0 +1,1 @@
+"""Evaluates the conditions that notification rules subscribe to."""

@@ -1,0 +1,1 @@
+"""Selects many runs, and changes them in batches."""

@@ -1,0 +1,1 @@
+"""Reads the chains of schedules with `after`."""

@@ -1,0 +1,1 @@
+"""Submits and lists one-off jobs."""

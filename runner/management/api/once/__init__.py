@@ -1,0 +1,1 @@
+"""Lists and resolves the periods of `once`."""

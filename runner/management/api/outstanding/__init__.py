@@ -1,0 +1,1 @@
+"""Finds the work that is late or awaits a decision, and resolves it."""

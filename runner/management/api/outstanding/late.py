@@ -1,0 +1,127 @@
+"""Builds two fields of the status: `late` and `unpaged_namespaces`.
+
+Required work is late if it is unfinished after its `required_within`. `late_search.py` finds that work, this module says
+what each group of it waits for, and `fencepost/conditions/late.py` words the alert. A namespace is unpaged if it has
+required work, and no notification rule would report it.
+"""
+
+import sqlite3
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.outstanding.late import LateGroupForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.runner.checkpoint.apply.recovery.freeze import current_freeze
+from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.tables import queries, slices
+from fencepost.runner.checkpoint.tables.alerts import open_alerts
+from fencepost.runner.checkpoint.tables.dependants import required_chains
+from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX
+from fencepost.runner.checkpoint.tables.schedules.busy_schedules import BusyScan
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.management.api.outstanding import late_search
+from fencepost.runner.management.api.runs.run_routes import read_waiting_reason
+from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_text
+
+MAX_GROUPS: Final = 100
+GROUPS_PER_SLICE: Final = 5
+SLICES_PER_PART: Final = 2
+_NEEDS_ATTESTATION: Final = "a report or an attestation; see `fencepost unknown`"
+_WAITS_FOR: Final = {
+    RunState.ACTIVE: "its attempt, which is still running",
+    RunState.CANCELLING: "the confirmation that its work has stopped",
+    RunState.UNKNOWN: _NEEDS_ATTESTATION,
+}
+
+
+def scan_late(management: Management, namespaces: Collection[str] | None, now_ms: int) -> Sliced[list[LateGroupForm]]:
+    """Describe the late schedules by name, and then the tasks; none while the clocks are in doubt.
+
+    The search stops once it has more than `MAX_GROUPS`, because every schedule can be late at once.
+    """
+    if management.owner.is_owner and management.owner.clock_state() != "ok":
+        return []
+    found: list[LateGroupForm] = []
+    busy, seen = BusyScan(SLICES_PER_PART), set[late_search.PossiblyLateWork]()
+    while not busy.is_done and len(found) <= MAX_GROUPS:
+        suspects = yield from late_search.scan_possibly_late_work(namespaces, now_ms, management.freeze_deadlines, busy)
+        for batch in slices.batches((each for each in suspects if each not in seen), GROUPS_PER_SLICE):
+            db = yield
+            fleet = management.owner.fleet(queries.drained_workers(db))
+            found += late_forms(db, batch, now_ms, fleet.diagnose)
+            seen.update(batch)
+            if len(found) > MAX_GROUPS:
+                break
+    return sorted(found, key=lambda each: (each.schedule_id is None, each.namespace, each.name))
+
+
+def with_late(form: StatusForm, groups: list[LateGroupForm]) -> StatusForm:
+    """Add the result of `scan_late` to a status."""
+    truncated = sorted([*form.truncated, "late"]) if len(groups) > MAX_GROUPS else form.truncated
+    return replace(form, late=groups[:MAX_GROUPS], truncated=truncated)
+
+
+def late_forms(
+    db: sqlite3.Connection,
+    suspects: Iterable[late_search.PossiblyLateWork],
+    now_ms: int,
+    diagnose: DiagnoseTarget,
+) -> Iterator[LateGroupForm]:
+    """Describe those suspects that have late work."""
+    for suspect in suspects:
+        if (found := late_search.find(db, suspect, now_ms)) is None:
+            continue
+        schedule = None if suspect.work.startswith(TASK_PREFIX) else queries.schedule(db, suspect.work)
+        form = LateGroupForm(
+            namespace=suspect.namespace,
+            name=suspect.work.removeprefix(TASK_PREFIX) if schedule is None else schedule.spec.name,
+            schedule_id=None if schedule is None else schedule.schedule_id,
+            count=found.number,
+            has_more=found.has_more,
+            since=format_timestamp(found.first[0].late_ms),
+            latest=format_timestamp(found.latest_ms),
+            waits_for=_describe_wait(db, found.first[0].run, diagnose),
+            is_by_default=found.is_by_default,
+        )
+        yield _with_run(db, form, [each.run for each in found.first])
+
+
+def _with_run(db: sqlite3.Connection, form: LateGroupForm, runs: list[Run | None]) -> LateGroupForm:
+    if (run := runs[0]) is None:
+        return form
+    if form.schedule_id not in {None, run.schedule_id}:
+        upstream = f"run {run.run_id} of {run.namespace}/{run.schedule}, which waits for {form.waits_for}"
+        form = replace(form, upstream=run.schedule, waits_for=upstream)
+    is_uniform = all(
+        each and each.state is run.state and (run.is_job or each.schedule == run.schedule) for each in runs
+    )
+    attempts = queries.attempts(db, run.run_id)
+    return replace(
+        form,
+        run_id=run.run_id,
+        task=run.needs if run.kind == "task" else None,
+        pool=run.pool,
+        state=run.state.value if is_uniform else None,
+        worker=attempts[-1].worker if attempts else None,
+    )
+
+
+def _describe_wait(db: sqlite3.Connection, run: Run | None, diagnose: DiagnoseTarget) -> str:
+    if run is None:
+        freeze = current_freeze(db)
+        return "the owner to create its run" if freeze is None else waiting_text(frozen_waiting_reason(freeze))
+    waiting = read_waiting_reason(db, run, diagnose)
+    return _WAITS_FOR[run.state] if waiting is None else waiting_text(waiting)
+
+
+def with_required_work(db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None) -> StatusForm:
+    """Add the namespaces for whose required work no rule would page."""
+    watched = open_alerts.watched_namespaces(db)
+    required = [] if None in watched else required_chains.namespaces(db)
+    unpaged = [each for each in required if each not in watched and (namespaces is None or each in namespaces)]
+    return replace(form, unpaged_namespaces=unpaged[:MAX_GROUPS])

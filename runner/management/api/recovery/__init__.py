@@ -1,0 +1,1 @@
+"""Attestations, backups, clock rewinds and the replacement of voters."""

@@ -1,0 +1,1 @@
+"""Serves triggers and backfills."""

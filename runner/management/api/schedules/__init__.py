@@ -1,0 +1,1 @@
+"""Lists schedules and explains their occurrences."""

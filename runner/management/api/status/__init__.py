@@ -1,0 +1,1 @@
+"""The status, metrics and health checks of a voter."""

@@ -1,0 +1,182 @@
+"""Reads the parts of the status that concern failures, quotas and the owner's survey."""
+
+import sqlite3
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.status.conditions import (
+    CalendarEndForm,
+    ContradictedForm,
+    FailingTaskForm,
+    FailingWorkerForm,
+    ForgottenIdsForm,
+    LeftoverWorkForm,
+    QuotaForm,
+    SurveyForm,
+    UnsuccessfulJobsForm,
+    plain_reason,
+)
+from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.job_ops import JobQuota
+from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
+from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.jobs import job_rows, used_ids
+from fencepost.runner.checkpoint.tables.outstanding import resolved
+from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
+from fencepost.runner.checkpoint.tables.status.failures import Failures, find_failures
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.advice.rerun.repeat_evidence import needs_single_rerun
+from fencepost.runner.management.api.access.permissions import may_access, may_read_output, visible_error
+from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
+from fencepost.runner.management.forms.leftover_work import describe_leftovers
+from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
+from fencepost.runner.management.forms.resolutions import resolution_form
+from fencepost.runner.owner.stranded import Survey
+
+REUSE_S_PER_ROW: Final = 0.000_3
+"""About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
+MIN_REUSED_ROWS: Final = 2_000
+
+
+@dataclass(slots=True, eq=False)
+class FailureCache:
+    """Reuses an expensive search for failures, for a time in proportion to its cost."""
+
+    _found: Failures = field(default_factory=Failures)
+    _until_mono_s: float = float("-inf")
+
+    @property
+    def is_complete(self) -> bool:
+        return self._found.is_complete
+
+    def get(self, db: sqlite3.Connection, wall_ms: int, mono_s: float) -> Failures:
+        if mono_s >= self._until_mono_s or self._found.rows_read < MIN_REUSED_ROWS:
+            self._found = find_failures(db, max(wall_ms, queries.head(db).now_ms), self._found)
+            self._until_mono_s = mono_s + self._found.rows_read * REUSE_S_PER_ROW
+        return self._found
+
+
+def failing_task_forms(db: sqlite3.Connection, found: Failures, principal: Principal) -> Iterator[FailingTaskForm]:
+    for each in found.tasks:
+        if may_access(principal, each.namespace):
+            error = _last_error(db, each.run_id, principal)
+            since = None if each.since_ms is None else format_timestamp(each.since_ms)
+            yield FailingTaskForm(each.namespace, each.task, each.failed, each.run_id, error, since)
+
+
+def unsuccessful_job_forms(
+    db: sqlite3.Connection, found: Failures, principal: Principal, now_ms: int
+) -> Iterator[UnsuccessfulJobsForm]:
+    commit = Commit.read_only(db, now_ms, VERSION)
+    for each in found.jobs:
+        namespace, _, task = each.key.partition("/")
+        if may_access(principal, namespace):
+            attempts = queries.attempts(db, each.run_id)
+            last = next(reversed(attempts), None)
+            success_ms, run = each.last_success_ms, queries.run(db, each.run_id)
+            job = None if run is None else queries.schedule(db, run.schedule_id)
+            yield UnsuccessfulJobsForm(
+                namespace=namespace,
+                task=task,
+                outcome=each.outcome,
+                count=each.number,
+                run_id=each.run_id,
+                state=each.state,
+                ended_at=format_timestamp(each.ended_ms),
+                reason=plain_reason(each.reason),
+                exit_code=last.exit_code if last else None,
+                http_status=last.http_status if last else None,
+                worker=last.worker if last else None,
+                exception=exception_class(last) if last else None,
+                never_launched=never_launched(queries.head(db), attempts),
+                is_under_review=is_under_review(attempts, now_ms),
+                is_outstanding=run is not None and is_outstanding(run),
+                needs_single_rerun=run is not None and needs_single_rerun(commit, run),
+                is_by_default=job is not None and job.spec.is_required_by_default,
+                has_more=each.has_more,
+                restored=each.restored,
+                job_id=job_id(run.schedule) if run else None,
+                stop_cause=stop_cause_of(last),
+                failed_later=failed_after_loss(run, last),
+                rerun_withdrawn=was_rerun_withdrawn(db, run),
+                last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
+            )
+
+
+def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[FailingWorkerForm]:
+    return (FailingWorkerForm(**each._asdict()) for each in found.workers if may_access(principal, each.namespace))
+
+
+def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> str | None:
+    """Return the line of a run's output that explains its failure, if the principal may read it."""
+    run = queries.run(db, run_id) if may_read_output(principal) else None
+    return None if run is None else visible_error(db, principal, run)
+
+
+def leftover_work_forms(
+    db: sqlite3.Connection, open_attempts: AttemptsByWorker, principal: Principal
+) -> Iterator[LeftoverWorkForm]:
+    groups: dict[tuple[str, str], list[tuple[Run, Attempt]]] = {}
+    for attempt in all_attempts(open_attempts):
+        is_waiting = attempt.evidence and describe_leftovers(attempt, with_evidence=False)
+        if is_waiting and may_access(principal, attempt.namespace) and (run := queries.run(db, attempt.run_id)):
+            groups.setdefault((run.namespace, run.needs or ""), []).append((run, attempt))
+    for (namespace, task), members in sorted(groups.items()):
+        run, attempt = min(members, key=lambda each: (each[1].claimed_ms, each[1].run_id))
+        says = describe_leftovers(attempt, with_evidence=may_read_output(principal, run))
+        yield LeftoverWorkForm(namespace, task, len(members), run.run_id, says)
+
+
+def contradicted_forms(db: sqlite3.Connection, principal: Principal, limit: int) -> Iterator[ContradictedForm]:
+    for record in resolved.contradicted(db, principal.namespaces, limit):
+        resolution = resolution_form(record)
+        assert resolution, "only finished runs are listed"
+        form = partial(ContradictedForm, namespace=record.namespace, resolution=resolution)
+        if isinstance(record, SkipRange):
+            first, last = format_timestamp(record.first_ms), format_timestamp(record.last_ms)
+            yield form(schedule=record.schedule, first=first, last=last)
+        elif record.is_job:
+            task = f"endpoint:{record.endpoint}" if record.is_delivery else record.needs
+            yield form(schedule=None, task=task, run_id=record.run_id)
+        else:
+            yield form(schedule=record.schedule, run_id=record.run_id)
+
+
+def quota_forms(db: sqlite3.Connection, limited: Mapping[str, JobQuota], principal: Principal) -> Iterator[QuotaForm]:
+    """Yield the quotas of the `limited` namespaces that are at least half used."""
+    for namespace in sorted(name for name in limited if may_access(principal, name)):
+        usage = (*job_rows.usage(db, namespace), *queries.quota_usage(db, namespace))
+        limits = {
+            "jobs": limited[namespace].jobs,
+            "job_bytes": limited[namespace].size,
+            "definitions": MAX_DEFINITIONS,
+            "definition_bytes": MAX_DEFINITION_BYTES,
+        }
+        for used, (unit, limit) in zip(usage, limits.items(), strict=True):
+            if 2 * used >= limit > 0:
+                yield QuotaForm(namespace, unit, used, limit)
+
+
+def forgotten_id_forms(db: sqlite3.Connection, principal: Principal, now_ms: int) -> Iterator[ForgottenIdsForm]:
+    for namespace, removed_ms in used_ids.forgotten_early(db, now_ms):
+        if may_access(principal, namespace):
+            yield ForgottenIdsForm(namespace, format_timestamp(removed_ms), used_ids.MAX_PER_NAMESPACE)
+
+
+def survey_form(survey: Survey, principal: Principal) -> SurveyForm:
+    """Describe the owner's last complete survey, with the calendars in order of their last date."""
+    ready_ms: dict[str, int] = {}
+    for (namespace, pool), since_ms in survey.ready_since_ms.items():
+        if may_access(principal, namespace):
+            ready_ms[pool] = min(since_ms, ready_ms.get(pool, since_ms))
+    calendars = [
+        CalendarEndForm(*key, count) for key, count in sorted(survey.calendars.items()) if may_access(principal, key[1])
+    ]
+    return SurveyForm({pool: format_timestamp(at_ms) for pool, at_ms in sorted(ready_ms.items())}, calendars)

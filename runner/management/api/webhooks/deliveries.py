@@ -1,0 +1,313 @@
+"""Lists webhook deliveries and builds redelivery operations."""
+
+import sqlite3
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from typing import Final
+from uuid import UUID
+
+from msgspec import UNSET
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.problem import Problem
+from fencepost.models.deliveries import MissedForm, RedeliveryForm
+from fencepost.runner import ids
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar.tally import unmerged_tallies
+from fencepost.runner.checkpoint.apply.webhooks import redeliver
+from fencepost.runner.checkpoint.apply.webhooks.endpoints import NO_SUCH_ENDPOINT
+from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver
+from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.resolution import is_resolved
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.schedules.coverage import held_schedule_ids
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.checkpoint.tables.webhooks import deliveries
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.api.access.permissions import may_access
+from fencepost.runner.management.api.dry_run import dry_run
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.request_kinds import Change, Page, ReadContext
+from fencepost.runner.management.forms.webhooks.deliveries import delivery_form, missed_form
+from fencepost.runner.planning.shift.moves import place
+from fencepost.runner.schedule_spec import Missed
+
+STEP: Final = 200  # calendar items between yields to the event loop
+UNDELIVERED: Final = (RunState.PENDING, RunState.ACTIVE, RunState.CANCELLING, RunState.FAILED, RunState.SKIPPED)
+
+
+@dataclass(frozen=True, slots=True)
+class RedeliveryRequest:
+    """A request to redeliver an endpoint's webhooks since a given time.
+
+    Attributes:
+        delivered: include successful deliveries.
+        after: the cursor of the previous batch, a run ID; empty for the first.
+    """
+
+    endpoint: tuple[str, str]
+    since_ms: int
+    delivered: bool
+    after: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _MissedRange:
+    """A missed range and the time from which it is redelivered."""
+
+    schedule: Schedule
+    skip: SkipRange
+    from_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The runs and missed occurrences selected for redelivery.
+
+    Attributes:
+        more_from_ms: where to continue if the selection exceeds one operation.
+        unclear: ranges that the current definition does not reproduce.
+        cursor: the last selected run ID, if more remain.
+        resolved: how many deliveries are left out because a person has resolved them.
+    """
+
+    run_ids: tuple[str, ...]
+    missed: tuple[MissedInstants, ...]
+    more_from_ms: int | None
+    unclear: tuple[SkipRange, ...]
+    cursor: str | None
+    resolved: int = 0
+
+
+def list_deliveries(
+    db: sqlite3.Connection,
+    principal: Principal,
+    full_name: tuple[str, str] | None,
+    state: RunState | None,
+    before: RunCursor | None,
+    limit: int,
+) -> Page:
+    """Return a page of deliveries and missed ranges, newest first; by default the undelivered ones.
+
+    Raises:
+        Problem: 404 for an unknown or hidden endpoint.
+    """
+    found = (
+        queries.endpoints(db, namespaces=principal.namespaces)
+        if full_name is None
+        else [_visible_endpoint(db, principal, full_name)]
+    )
+    states = UNDELIVERED if state is None else (state,)
+    rows = deliveries.newest_page(db, [(each.namespace, each.name) for each in found], states, before, limit)
+    endpoints = {(each.namespace, each.name): each for each in found}
+    attempts = queries.attempts_by_run(db, {row.run_id for row in rows if not isinstance(row, SkipRange)})
+    pending = [row for row in rows if not isinstance(row, SkipRange) and row.state is RunState.PENDING]
+    held_schedules = held_schedule_ids(db)
+    held = {row.run_id for row in pending if row.schedule_id in held_schedules}
+    forms = (
+        missed_form(row)
+        if isinstance(row, SkipRange)
+        else delivery_form(
+            row, attempts[row.run_id], endpoints[row.namespace, row.endpoint or ""], held=row.run_id in held
+        )
+        for row in rows
+    )
+    return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)
+
+
+def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Sliced[Change]:
+    """Return the change that resends an endpoint's oldest matching webhooks.
+
+    Raises:
+        Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
+    """
+    selection = yield from _select_redeliveries(db, request, principal)
+    if not selection.run_ids and not selection.missed:
+        message = f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {format_timestamp(request.since_ms)}"
+        if selection.resolved:
+            message += f", except {selection.resolved:,} that a person has resolved"
+        raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
+    more: dict[str, object] = {"resolved": selection.resolved} if selection.resolved else {}
+    if selection.more_from_ms is not None:
+        more |= {"more_from": format_timestamp(selection.more_from_ms), "cursor": selection.cursor}
+    return Change(
+        lambda operation, _: Redeliver(operation, selection.run_ids, selection.missed, request.delivered), more
+    )
+
+
+def prepare_retry(request: RedeliveryRequest, principal: Principal) -> Change:
+    """Return an empty change, which gets the stored result of its key; raise a 404 for a hidden namespace."""
+    if not may_access(principal, request.endpoint[0]):
+        raise refusal_problem(NO_SUCH_ENDPOINT)
+    return Change(lambda operation, _: Redeliver(operation, ()))
+
+
+def preview(
+    db: sqlite3.Connection, context: ReadContext, request: RedeliveryRequest, principal: Principal
+) -> Sliced[RedeliveryForm]:
+    """Return the webhooks that `prepare` would resend, or raise the state machine's refusal."""
+    selection = yield from _select_redeliveries(db, request, principal)
+    db = yield
+    commit = context.commit(db)
+    op, accepted = (
+        Redeliver(UNSENT, selection.run_ids, selection.missed, request.delivered),
+        list[str | MissedInstants](),
+    )
+    dry_run(commit, op, principal, partial(redeliver.check_redelivery, accept=accepted.append))
+    run_ids = [each for each in accepted if isinstance(each, str)]
+    missed = [
+        MissedForm(
+            each.schedule_id,
+            format_timestamp(each.instants[0]),
+            format_timestamp(each.instants[-1]),
+            len(each.instants),
+        )
+        for each in accepted
+        if isinstance(each, MissedInstants)
+    ]
+    return RedeliveryForm(
+        runs=run_ids,
+        missed=missed,
+        count=len(run_ids) + sum(each.count for each in missed),
+        more_from=None if selection.more_from_ms is None else format_timestamp(selection.more_from_ms),
+        unclear=[missed_form(each) for each in selection.unclear],
+        cursor=selection.cursor,
+        resolved=selection.resolved or UNSET,
+    )
+
+
+def _visible_endpoint(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> Endpoint:
+    """Return the endpoint (namespace, name); raise the same Problem whether it is missing or not accessible."""
+    found = queries.endpoint(db, *full_name) if may_access(principal, full_name[0]) else None
+    if found is None:
+        raise refusal_problem(NO_SUCH_ENDPOINT)
+    return found
+
+
+def _require_enabled(endpoint: Endpoint | None) -> None:
+    """Raise a 409 for a disabled endpoint, whose deliveries would only expire."""
+    if endpoint is not None and endpoint.off:
+        name = f"{endpoint.namespace}/{endpoint.name}"
+        message = f"endpoint {name} is disabled; run `fencepost endpoint enable {name}` first"
+        raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
+
+
+def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Sliced[Selection]:
+    """Select the oldest deliveries to resend; raise if the endpoint is not visible or is off.
+
+    It takes Failed, Skipped and missed deliveries, and Succeeded ones too if `request.delivered` is set.
+    Resolved ones are only counted.
+    """
+    _require_enabled(_visible_endpoint(db, principal, request.endpoint))
+    states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if request.delivered else ()))
+    since_ms = max(
+        request.since_ms, UUID(request.after).int >> 80 if request.after else 0
+    )  # an ID starts with its time
+    runs = deliveries.ids_since(db, request.endpoint, states, since_ms, request.after, MAX_WAITING + 1)
+    missed_ranges = [
+        _MissedRange(schedule, skip, max(skip.first_ms, since_ms, (schedule.pruned_before_ms or 0) + 1))
+        for schedule in deliveries.schedules_sending_to(db, request.endpoint)
+        for skip in deliveries.missed_ranges(db, schedule.schedule_id, since_ms)
+    ]
+    resolved = deliveries.count_resolved(db, request.endpoint, states, since_ms, request.after)
+    resolved += sum(each.skip.count for each in missed_ranges if is_resolved(each.skip))
+    unresolved = sorted((each for each in missed_ranges if not is_resolved(each.skip)), key=lambda each: each.from_ms)
+    selection = yield from _take_oldest(runs, unresolved, queries.head(db).cluster_id, request.after)
+    return replace(selection, resolved=resolved)
+
+
+def _take_oldest(
+    runs: Sequence[tuple[int, str]], missed_ranges: Sequence[_MissedRange], cluster_id: str, after: str
+) -> Sliced[Selection]:
+    """Select the oldest runs and missed occurrences beyond the run ID `after` that fit into one operation.
+
+    Run IDs sort by time and are known before a missed occurrence has a run, so the last one is an exact cursor.
+    Deliveries with the same time stay in one batch, unless they alone exceed it.
+    Ranges that the current calendar does not reproduce are left out and returned in `unclear`.
+    """
+
+    def future_run_id(missed_range: _MissedRange, at_ms: int) -> str:
+        """Return the ID that a missed occurrence's run will have."""
+        return ids.run_id(cluster_id, missed_range.schedule.schedule_id, format_timestamp(at_ms), at_ms)
+
+    missed: list[tuple[_MissedRange, list[int]]] = []
+    unclear: list[SkipRange] = []
+    for missed_range in missed_ranges:
+        times_ms = yield from _missed_times(missed_range, MAX_WAITING + 2)
+        if times_ms is None:
+            unclear.append(missed_range.skip)
+        elif times_ms:  # only the first can share the cursor's time
+            missed.append(
+                (missed_range, times_ms if future_run_id(missed_range, times_ms[0]) > after else times_ms[1:])
+            )
+    times = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, times_ms in missed for at_ms in times_ms])
+    more_from_ms = cursor = None
+    if len(times) > MAX_WAITING:
+        more_from_ms = times[MAX_WAITING]
+        last_ms = max(times[0], more_from_ms - 1)
+        missed = [
+            (missed_range, [at_ms for at_ms in times_ms if at_ms <= last_ms]) for missed_range, times_ms in missed
+        ]
+        candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
+        candidates += [future_run_id(missed_range, at_ms) for missed_range, times_ms in missed for at_ms in times_ms]
+        cursor = sorted(candidates)[:MAX_WAITING][-1]
+        runs = [run for run in runs if run[1] <= cursor]
+        missed = [
+            (missed_range, [at_ms for at_ms in times_ms if future_run_id(missed_range, at_ms) <= cursor])
+            for missed_range, times_ms in missed
+        ]
+    ops = []
+    for missed_range, times_ms in missed:
+        if times_ms:
+            ops.append((yield from _split_range(missed_range, times_ms)))
+    return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
+
+
+def _missed_times(missed: _MissedRange, limit: int) -> Sliced[list[int] | None]:
+    """Return up to `limit` missed times from `missed.from_ms`; None if the definition no longer reproduces the range."""
+    row, skip = missed.schedule, missed.skip
+    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+    try:
+        whole = yield from _skip_ranges_between(timing, skip.first_ms - 1, skip.last_ms)
+        if whole != [Missed(skip.first_ms, skip.last_ms, skip.count, "missed_window")]:
+            return None
+        found = []
+        for one in islice(occurrences(timing, missed.from_ms - 1), limit):
+            if one.at_ms > skip.last_ms:
+                break
+            found.append(one.at_ms)
+    except BadExpression:
+        return None
+    return found
+
+
+def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Sliced[MissedInstants]:
+    """Return the consecutive `times_ms` to redeliver, with the skip ranges that remain before and after them."""
+    row, skip = missed.schedule, missed.skip
+    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+    before = yield from _skip_ranges_between(timing, skip.first_ms - 1, times_ms[0] - 1)
+    after = yield from _skip_ranges_between(timing, times_ms[-1], skip.last_ms)
+    left = tuple(before + after)
+    revision = missed.schedule.definition_revision
+    is_moved = bool(row.spec.shift) and skip.count == 1
+    moved_ms = place(timing, row.move_state, Occurrence(skip.first_ms)).due_ms if is_moved else UNSET
+    return MissedInstants(skip.schedule_id, revision, skip.first_ms, tuple(times_ms), left, moved_ms)
+
+
+def _skip_ranges_between(timing: Timing, after_ms: int, until_ms: int) -> Sliced[list[Missed]]:
+    """Return the occurrences in a span as consecutive ranges per skip reason, which defaults to `missed_window`."""
+    found: list[Missed] = []
+    for n, each in enumerate(unmerged_tallies(timing, after_ms, until_ms), 1):
+        reason = each.skipped or "missed_window"
+        if found and found[-1].reason == reason:
+            found[-1] = Missed(found[-1].first_ms, each.last_ms, found[-1].count + each.count, reason)
+        else:
+            found.append(Missed(each.first_ms, each.last_ms, each.count, reason))
+        if n % STEP == 0:
+            yield
+    return found

@@ -1,0 +1,1 @@
+"""Responses about webhook endpoints and deliveries."""

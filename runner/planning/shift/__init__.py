@@ -1,0 +1,1 @@
+"""Plans the occurrences that `shift` moves to business days. See ../DESIGN.md."""

@@ -1,0 +1,299 @@
+"""Decides what an edit, a resumption or a removal means for the occurrences of a schedule with `shift`.
+
+The owner calls these at the time of the change, after planning what is due. See DESIGN.md.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import takewhile
+from typing import Final
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from fencepost.models.shift import PARTLY_PAUSED, SHIFT_REMOVED
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar.shifting import end_of_day_ms, is_excluded, local_day, moved_ms
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import keeps_planning, planning_start
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
+from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.planning.shift import moves as placing
+from fencepost.runner.planning.shift.pauses import is_paused, unexcused
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, MissedReason, Moves, PauseStart, ScheduleSpec
+
+DAY_MS: Final = 86_400_000
+
+
+def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) -> Replanned:
+    """Return where planning continues once `spec` has replaced or revived `row`, or created a schedule.
+
+    In the result's `moves`, `overdue` has the occurrences that were still to come, and whose new time has passed.
+
+    Raises:
+        BadExpression: `spec` is invalid.
+    """
+    start = planning_start(spec, row, replace(head, now_ms=now_ms), VERSION)
+    timing = timing_of(spec, start.anchor_ms, start.defined_ms, offsets=None if row is None else row.zone_offsets)
+    watermark_ms = 0 if row is None else row.watermark_ms
+    passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
+    moves, coming_ms = (Moves(edited_ms=now_ms), []) if row is None else _survey(row, head, now_ms, passed_ms)
+    lost_ms: list[int] = []
+    if head.restored_ms is not None:  # the lost cluster may have had this very definition
+        lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
+        lost_ms += [] if row is None else _no_longer_waiting(row, timing, moves, head.restored_ms)
+        moves = replace(moves, lost_until_ms=max([moves.lost_until_ms, *lost_ms]))
+    displaced_ms = _displaced(row, timing, moves, passed_ms)
+    moves = _with_unmoved(row, spec, timing, moves, passed_ms)
+    moves = replace(moves, carried=tuple(sorted({*moves.carried, *displaced_ms})))
+    passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
+    decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
+    if passed_ms and _has_unmoved(timing, moves, decided_ms):
+        passed_ms = []  # they wait for the last unmoved one, and passing over them would drop it too
+    if row is not None and is_paused(row):
+        moves = _in_pause(row, spec, timing, moves)
+        passed_ms = passed_ms if _is_idle(row) else []  # the end of the pause decides them
+    overdue_ms = {*_stranded(moves, timing), *set(coming_ms).intersection(passed_ms)}
+    if row is not None and row.enabled:
+        overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
+    moves = replace(moves, overdue=tuple(sorted(overdue_ms)), carried=tuple(sorted({*moves.carried, *overdue_ms})))
+    # The apply records these itself, because no plan would during a pause.
+    recorded = [Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in _stranded(moves, timing)]
+    # These must not catch up. The end of a pause sees to that itself.
+    recorded += (Missed(at_ms, at_ms, 1, "missed_window") for at_ms in displaced_ms if at_ms in overdue_ms)
+    removed = () if spec.shadow else tuple(recorded)
+    identity = (spec.schedule_id, 0) if row is None else (row.schedule_id, row.definition_revision)
+    if row is not None and keeps_planning(spec, row):
+        return Replanned(*identity, watermark_ms, moves, removed)
+
+    from_ms = start.watermark_ms
+    left_out_ms: list[int] = []
+    served_until_ms = 0
+    if row is not None and row.deleted_ms is None and not has_same_times(spec, row):
+        taken_ms = _taken_until_ms(row, timing, moves, now_ms)
+        from_ms = max(from_ms, taken_ms)
+        served_until_ms = taken_ms if moves.carried else 0  # those dates keep their former times, even in a pause
+        served_until_ms = max(served_until_ms, taken_ms if row.enabled else _paid_ahead_until_ms(row, timing))
+        is_planning = not (_is_idle(row) or spec.shadow)
+        left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
+    skipped = (*removed, *(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms))
+    return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped, served_until_ms)
+
+
+def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
+    """Return where planning continues after a pause. What fell due by `resumed_ms` is excused or skipped."""
+    moves, _ = _survey(row, head, resumed_ms)
+    left_out = {each.at_ms: _reason_after_pause(row, head, moves, each) for each in unexcused(row, resumed_ms)}
+    skipped = tuple(Missed(at_ms, at_ms, 1, reason) for at_ms, reason in left_out.items())
+    waiting_ms = tuple(at_ms for at_ms in moves.carried if at_ms not in left_out)
+    moves = replace(moves, carried=waiting_ms, pause_start=UNSET)
+    from_ms = max(resumed_ms, _due_until_ms(row, resumed_ms))
+    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(moves, from_ms), skipped)
+
+
+def replan_removal(row: Schedule, head: Head, now_ms: int) -> Replanned:
+    """Return the progress that a deleted or pruned schedule keeps. Its waiting occurrences become outstanding.
+
+    So do those that its pause has not excused by then.
+    """
+    moves, _ = _survey(row, head, now_ms)
+    waiting_ms = sorted({*moves.carried, *(each.at_ms for each in unexcused(row, now_ms))})
+    skipped = tuple(Missed(at_ms, at_ms, 1, SHIFT_REMOVED) for at_ms in waiting_ms if not row.spec.shadow)
+    from_ms = max([now_ms, _due_until_ms(row, now_ms), *waiting_ms])
+    kept = replace(moves, carried=(), pause_start=UNSET)
+    return Replanned(row.schedule_id, row.definition_revision, *_pass_over(kept, from_ms), skipped)
+
+
+def _reason_after_pause(row: Schedule, head: Head, moves: Moves, placed: placing.Placed) -> MissedReason:
+    is_lost = placed.at_ms <= moves.lost_until_ms or placed.due_ms <= (head.restored_ms or 0)
+    if is_lost and not row.spec.is_delivery:
+        return "restored"  # the lost cluster may have ended the pause
+    return placed.skipped or PARTLY_PAUSED
+
+
+def _in_pause(row: Schedule, spec: ScheduleSpec, new: Timing, moves: Moves) -> Moves:
+    """Keep what the end of a pause needs to know, and an edit during it would hide."""
+    if not spec.shift:  # an occurrence that fell due early must not become a mere exclusion
+        early_ms = (each.at_ms for each in unexcused(row, moves.edited_ms) if is_excluded(new, each.at_ms))
+        moves = replace(moves, carried=tuple(sorted({*moves.carried, *early_ms})))
+    return replace(moves, pause_start=_pause_start(row, spec))
+
+
+def _pause_start(row: Schedule, spec: ScheduleSpec) -> PauseStart | UnsetType:
+    if not spec.shift and not has_same_times(spec, row):
+        return UNSET  # the new times never moved
+    if row.move_state.pause_start or not (row.spec.shift or spec.shift):
+        return row.move_state.pause_start
+    return PauseStart(row.spec.shift or None, row.spec.exclude, row.spec.calendars)
+
+
+def _no_longer_waiting(row: Schedule, new: Timing, moves: Moves, restored_ms: int) -> list[int]:
+    """Return the occurrences that were waiting at a restore, and that a new definition makes due before it."""
+    waited_ms = list(moves.waited)
+    if row.spec.shift and row.deleted_ms is None:  # the plan that precedes this edit may add these
+        with suppress(BadExpression):  # as in `_survey`
+            waited_ms += _nominal_times(row, max(row.watermark_ms, restored_ms - MAX_MOVE_MS), restored_ms)
+    return [at_ms for at_ms in waited_ms if _due_ms(new, moves, at_ms) <= restored_ms]
+
+
+def _has_unmoved(timing: Timing, moves: Moves, after_ms: int) -> bool:
+    """Return whether an occurrence after `after_ms` runs at its nominal time, because it predates `shift`."""
+    earlier = takewhile(lambda each: each.at_ms <= moves.unmoved_until_ms, occurrences(timing, after_ms))
+    unmoved = (each for each in earlier if each.at_ms not in moves.carried)  # a carried one moves all the same
+    return any(placing.place(timing, moves, each).skipped is None for each in unmoved)
+
+
+def _with_unmoved(row: Schedule | None, spec: ScheduleSpec, new: Timing, moves: Moves, passed_ms: list[int]) -> Moves:
+    """Set the time up to which occurrences do not move. `passed_ms` has those that would move into the past."""
+    now_ms = moves.edited_ms
+    if not spec.shift:  # planning will pass over to `until_ms`, which must not hide a coming time
+        return replace(moves, unmoved_until_ms=min(moves.unmoved_until_ms, now_ms))
+    if row is not None and row.spec.shift and (row.deleted_ms is None or row.was_pruned):
+        return (
+            moves if has_same_times(spec, row) else replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, new))
+        )
+    moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))  # what is past may have been paid by hand
+    return moves if row is None else _without_stranded(row, moves)
+
+
+def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:
+    """Return `unmoved_until_ms` after a retiming. A date that was left unmoved stays so at a later time of day."""
+    until_ms = row.move_state.unmoved_until_ms
+    with suppress(BadExpression):  # as in `_survey`
+        old = replace(placing.stored_timing(row), defined_ms=None)
+        recent = takewhile(lambda each: each.at_ms <= until_ms, occurrences(old, until_ms - 2 * DAY_MS))
+        return max([until_ms, *(end_of_day_ms(new, local_day(old, each.at_ms)) for each in recent)])
+    return until_ms
+
+
+def _stranded(moves: Moves, timing: Timing) -> list[int]:
+    """Return the carried occurrences that a definition without `shift` excludes."""
+    return [at_ms for at_ms in moves.carried if timing.shift is None and is_excluded(timing, at_ms)]
+
+
+def _displaced(row: Schedule | None, new: Timing, moves: Moves, passed_ms: list[int]) -> list[int]:
+    """Return the occurrences that were going to run, and that a new `shift` comes too late to move off an excluded date."""
+    excluded_ms = [at_ms for at_ms in passed_ms if at_ms > moves.lost_until_ms and is_excluded(new, at_ms)]
+    if not excluded_ms or row is None or row.spec.shift or row.deleted_ms is not None or _is_idle(row):
+        return []
+    with suppress(BadExpression):  # as in `_survey`
+        former = takewhile(lambda each: each.at_ms <= excluded_ms[-1], placing.placements(row, excluded_ms[0] - 1))
+        return [each.at_ms for each in former if each.skipped is None and each.at_ms in excluded_ms]
+    return []
+
+
+def _without_stranded(row: Schedule, moves: Moves) -> Moves:
+    """Forget the occurrences that the removal of `shift` has recorded as skipped, so that its return moves none.
+
+    A second removal must not hand them to the ordinary planner, which expects no record after the watermark.
+    `unmoved_until_ms` prevents that for past nominal times. The later ones stay carried.
+    """
+    with suppress(BadExpression):  # as in `_survey`
+        stranded_ms = _stranded(moves, placing.stored_timing(row))
+        carried = tuple(at_ms for at_ms in moves.carried if at_ms not in stranded_ms or at_ms > moves.edited_ms)
+        return replace(moves, carried=carried, overdue=tuple(at_ms for at_ms in moves.overdue if at_ms in carried))
+    return moves
+
+
+def _is_idle(row: Schedule) -> bool:
+    """Return whether a schedule would not have paid its latest period anyway."""
+    return row.reached_max_runs or row.spec.shadow
+
+
+def _survey(row: Schedule, head: Head, now_ms: int, wanted_ms: Sequence[int] = ()) -> tuple[Moves, list[int]]:
+    """Return a schedule's state as its current definition leaves it, and the nominal times that are still to come soon.
+
+    The state carries the undecided occurrences whose nominal times have passed, unless a pause excuses them.
+    The search for times goes only as far as the last of `wanted_ms` and of the carried ones.
+    """
+    moves = replace(row.move_state, edited_ms=now_ms, overdue=(), paused_until_ms=0)
+    coming_ms = [at_ms for at_ms in moves.carried if at_ms > row.watermark_ms]
+    if not row.is_shifted or row.deleted_ms is not None:
+        return replace(moves, carried=tuple(at_ms for at_ms in coming_ms if at_ms > now_ms)), []
+    lost_until_ms = 0
+    with suppress(BadExpression):  # the stored zone is not installed any more, and this edit may be the repair
+        until_ms = min(max([now_ms, *wanted_ms, *moves.carried]), now_ms + MAX_MOVE_MS)
+        coming_ms = list(_nominal_times(row, placing.due_until_ms(row, now_ms), until_ms))
+        if head.restored_ms is not None:
+            after_ms = max(row.watermark_ms, head.restored_ms - MAX_MOVE_MS)
+            lost_until_ms = max(_due_by(row, after_ms, head.restored_ms), default=0)
+    undecided_ms = [*(each.at_ms for each in unexcused(row, now_ms)), *coming_ms]
+    waiting_ms = tuple(at_ms for at_ms in undecided_ms if at_ms <= now_ms or at_ms in moves.carried)
+    return replace(moves, carried=waiting_ms, lost_until_ms=max(moves.lost_until_ms, lost_until_ms)), coming_ms
+
+
+def _due_until_ms(row: Schedule, now_ms: int) -> int:
+    with suppress(BadExpression):  # as in `_survey`
+        return placing.due_until_ms(row, now_ms)
+    return now_ms
+
+
+def _nominal_times(row: Schedule, after_ms: int, until_ms: int) -> Iterator[int]:
+    last_ms = until_ms if row.spec.shift else row.move_state.until_ms
+    if row.reached_max_runs or last_ms <= after_ms:
+        return
+    for each in takewhile(lambda each: each.at_ms <= last_ms, placing.placements(row, after_ms)):
+        if each.skipped not in {"excluded", "dst_gap"}:
+            yield each.at_ms
+
+
+def _due_by(row: Schedule, after_ms: int, due_ms: int) -> Iterator[int]:
+    """Yield the nominal times after `after_ms` that `shift` makes due by `due_ms`."""
+    placed = placing.placements(row, after_ms) if row.spec.shift else ()
+    return (each.at_ms for each in takewhile(lambda each: each.due_ms <= due_ms, placed))
+
+
+def _moved_by(timing: Timing, after_ms: int, due_ms: int) -> list[int]:
+    """Return the nominal times after `after_ms` that move to `due_ms` or earlier."""
+    if timing.shift is None or timing.shift.to == "next":
+        return []
+    found_ms = []
+    for each in takewhile(lambda each: each.at_ms <= due_ms + MAX_MOVE_MS, occurrences(timing, after_ms)):
+        to_ms = moved_ms(timing, each.at_ms)
+        if (to_ms or each.at_ms) <= due_ms:
+            found_ms.append(each.at_ms)
+        elif to_ms is not None and to_ms > due_ms + 2 * DAY_MS:
+            break  # no later occurrence moves to an earlier date
+    return found_ms
+
+
+def _due_ms(timing: Timing, moves: Moves, at_ms: int) -> int:
+    return placing.place(timing, moves, Occurrence(at_ms)).due_ms
+
+
+def taken_until_ms(row: Schedule, new: Timing, head: Head, now_ms: int) -> int:
+    """Return the nominal time up to which a retiming adds no occurrence, because the date has one already; else 0."""
+    moves, _ = _survey(row, head, now_ms)
+    return _taken_until_ms(row, new, moves, now_ms)
+
+
+def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> int:
+    """Return the end of the last nominal date whose occurrence waits or has moved. New times must not add another."""
+    with suppress(BadExpression):  # as in `_survey`
+        old = placing.stored_timing(row)
+        # In a pause, an occurrence that has fallen due ahead of its nominal time is still undecided.
+        until_ms = max(now_ms, placing.due_until_ms(row, now_ms) if row.enabled else row.watermark_ms)
+        placed = placing.placements(row, now_ms - 2 * DAY_MS) if row.spec.shift else ()
+        recent = takewhile(lambda each: each.at_ms <= until_ms, placed)
+        # One that was planned ahead of its time has moved, even if its holiday has been withdrawn since.
+        moved = (each for each in recent if each.due_ms != each.at_ms or now_ms < each.at_ms <= row.watermark_ms)
+        taken_ms = [*moves.carried, *(each.at_ms for each in moved)]
+        if taken_ms:
+            return end_of_day_ms(new, local_day(old, max(taken_ms)))
+    return 0
+
+
+def _paid_ahead_until_ms(row: Schedule, new: Timing) -> int:
+    """Return the end of the last date that was planned ahead of a pause, or 0. Its run may have been pruned."""
+    if row.spec.shift and row.watermark_ms > (row.paused_ms or 0):
+        with suppress(BadExpression):  # as in `_survey`
+            return end_of_day_ms(new, local_day(placing.stored_timing(row), row.watermark_ms))
+    return 0
+
+
+def _pass_over(moves: Moves, from_ms: int) -> tuple[int, Moves]:
+    """Return the watermark and the state with which only the carried occurrences remain up to `from_ms`."""
+    from_ms = max(from_ms, moves.calendar_from_ms)
+    watermark_ms = min([from_ms, *(at_ms - 1 for at_ms in moves.carried)])
+    return watermark_ms, replace(moves, calendar_from_ms=from_ms)

@@ -1,0 +1,243 @@
+"""An edit that leaves a required period without a run makes it outstanding. 25 April 2027 is a Sunday."""
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.fencepost.commands.deployment.test_retimed_chains import ON_BUSINESS_DAYS, Office, entry, payslips
+
+EITHER = pytest.mark.parametrize("once", [{}, {"once": {"id": "payroll", "per": "month"}}], ids=["plain", "once"])
+OMITTED = [("payroll", "period_omitted")]
+
+
+@pytest.fixture
+def office(tmp_path, monkeypatch):
+    monkeypatch.setattr("fencepost.worker.task._tasks", {})
+    monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+    office = Office(tmp_path)
+    office.live_until(4, 1)
+    return office
+
+
+def payroll(day, **keys):
+    return {"namespace": "hr", "name": "payroll", "call": {"task": "pay"}, "cron": f"0 9 {day} * *", **keys}
+
+
+def live_until_friday_noon(office):
+    office.client.advance(datetime(2027, 4, 23, 12, tzinfo=UTC) - office.client.now)
+
+
+def run_first_item(office):
+    (command, *_) = re.findall(r"fencepost ((?:rerun|backfill) .* --as-of \w+)", office.cli("runs --outstanding"))
+    return office.cli(command)
+
+
+@EITHER
+@pytest.mark.parametrize("further", [[], [{"expect": "40d"}], [None], [None, {}]], ids=str)
+@pytest.mark.parametrize("is_run_first", [False, True])
+def test_a_shift_that_comes_after_its_shifted_time_makes_the_month_outstanding(office, once, further, is_run_first):
+    plain, shifted = payroll(25, **once), payroll(25, **once, **ON_BUSINESS_DAYS)
+    office.deploy(plain, payslips("payroll"))
+    live_until_friday_noon(office)
+    printed = office.deploy(shifted, payslips("payroll"))
+    assert "is now due at 2027-04-23T09:00:00Z, which has passed, so it is skipped; backfill it" in printed
+    assert printed.count("warnings:") == 1
+    items = [("payroll", "missed_window"), ("payslips", "not_succeeded")]
+    assert office.outstanding() == items
+    if is_run_first:
+        run_first_item(office)
+    for keys in further:
+        office.deploy(plain if keys is None else shifted | keys, payslips("payroll"))
+    office.live_until(4, 26)
+    if not is_run_first:
+        assert (office.done["pay"], office.outstanding()) == ([], items)
+        run_first_item(office)
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+    assert min(run.scheduled_for for run in office.client.runs()) == "2027-04-25T09:00:00Z"
+
+
+@EITHER
+@pytest.mark.parametrize(("resumed_on", "items"), [(24, 1), (26, 0)])
+def test_a_shift_that_comes_too_late_during_a_pause_follows_the_rule_for_pauses(office, once, resumed_on, items):
+    office.deploy(payroll(25, **once))
+    office.live_until(4, 22)
+    office.cli("disable hr/payroll")
+    live_until_friday_noon(office)
+    office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
+    office.live_until(4, resumed_on)
+    office.cli("enable hr/payroll")
+    office.live_until(5, 31)
+    assert (office.done["pay"], office.outstanding()) == ([5], [("payroll", "partly_paused")] * items)
+
+
+@EITHER
+def test_a_shift_that_comes_too_late_with_a_new_day_makes_the_former_day_outstanding(office, once):
+    office.deploy(payroll(28, **once))
+    live_until_friday_noon(office)
+    printed = office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
+    assert "no run is left for 2027-04-01 to 2027-04-30" in printed
+    assert "by hand" not in printed
+    office.live_until(4, 29)
+    assert office.outstanding() == OMITTED
+    run_first_item(office)
+    office.live_until(5, 31)
+    assert (office.done["pay"], office.outstanding()) == ([4, 5], [])
+
+
+@EITHER
+@pytest.mark.parametrize("before", [None, {"exclude": ["sat,sun"]}, {"required": False}], ids=str)
+def test_a_month_that_was_not_owed_stays_excused_through_further_edits(office, once, before):
+    if before is not None:
+        office.deploy(payroll(25, **once, **before))
+    live_until_friday_noon(office)
+    shifted = payroll(25, **once) | (before or {}) | ON_BUSINESS_DAYS
+    office.deploy(shifted)
+    office.deploy(shifted | {"expect": "40d"})
+    office.live_until(5, 31)
+    assert (office.done["pay"], office.outstanding()) == ([5], [])
+
+
+@EITHER
+@pytest.mark.parametrize("keys", [{"exclude": ["2027-04-20"]}, {"cron": "0 9 20 1,7 *"}, None], ids=str)
+def test_a_month_that_the_edit_omits_on_purpose_is_excused(office, once, keys):
+    office.deploy(payroll(20, **once))
+    office.live_until(4, 10)
+    if keys is None:
+        office.cli("delete hr/payroll")
+    else:
+        office.deploy(payroll(20, **once) | keys)
+    office.live_until(4, 30)
+    assert (office.done["pay"], office.outstanding()) == ([], [])
+
+
+@EITHER
+@pytest.mark.parametrize(
+    "command",
+    [
+        "rerun --namespace hr --outstanding",
+        "backfill hr/payroll --from 2027-04-01T00:00:00Z --to 2027-07-31T00:00:00Z --include-skipped",
+    ],
+    ids=["rerun", "backfill"],
+)
+def test_each_month_before_a_later_start_is_paid_or_outstanding(office, once, command):
+    office.deploy(payroll(20, **once))
+    office.live_until(4, 10)
+    assert "no run is left for 2027-04-01 to 2027-06-30" in office.deploy(payroll(20, start="2027-07-01", **once))
+    office.live_until(7, 31)
+    assert (office.done["pay"], office.outstanding()) == ([7], OMITTED * 3)
+    run_first_item(office)
+    office.live_until(8, 1)
+    assert (office.done["pay"], office.outstanding()) == ([7, 4], OMITTED * 2)
+    office.cli(command)
+    office.live_until(8, 2)
+    assert (sorted(office.done["pay"]), office.outstanding()) == ([4, 5, 6, 7], [])
+
+
+def test_no_plain_rerun_repeats_an_omitted_month_that_was_triggered_before_its_former_time(office):
+    office.deploy(payroll(20))
+    office.live_until(4, 10)
+    office.deploy(payroll(20, start="2027-06-01"))
+    office.cli("trigger hr/payroll")
+    office.live_until(5, 25)
+    (april,) = (run for run in office.client.runs(state="Skipped") if run.scheduled_for.startswith("2027-04"))
+    assert "would probably repeat its work" in office.refused(f"rerun {april.run_id}")
+    assert "--may-have-run" in office.cli("rerun --namespace hr --outstanding")
+    office.live_until(5, 26)
+    assert (office.done["pay"], office.outstanding()) == ([4, 5], OMITTED)
+
+
+@EITHER
+def test_a_later_day_withdraws_the_month_for_which_a_shift_came_too_late(office, once):
+    office.deploy(payroll(25, **once), payslips("payroll"))
+    live_until_friday_noon(office)
+    office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    assert "no longer outstanding" in office.deploy(payroll(28, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+@EITHER
+@pytest.mark.parametrize(
+    ("keys", "paid", "items"),
+    [({"start": "2027-06-01"}, [6, 7], 2), ({"start": "2027-08-01"}, [], 4), ({"exclude": ["2027-05-20"]}, [7], 2)],
+    ids=["sooner", "later", "excluded"],
+)
+def test_a_further_edit_reviews_each_month_that_is_still_to_come(office, once, keys, paid, items):
+    delayed = payroll(20, start="2027-07-01", **once)
+    office.deploy(payroll(20, **once))
+    office.deploy(delayed)
+    office.live_until(4, 25)
+    office.deploy(delayed | keys)
+    office.live_until(7, 31)
+    assert (office.done["pay"], office.outstanding()) == (paid, OMITTED * items)
+
+
+@EITHER
+def test_an_omitted_month_is_withdrawn_when_it_gets_an_occurrence_again(office, once):
+    office.deploy(payroll(20, **once), payslips("payroll"))
+    office.deploy(payroll(20, start="2027-05-01", **once), payslips("payroll"))
+    office.live_until(4, 22)
+    assert office.outstanding() == [*OMITTED, ("payslips", "not_succeeded")]
+    assert "no longer outstanding" in office.deploy(payroll(28, **once), payslips("payroll"))
+    assert office.outstanding() == []
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+def follow_the_report(office, once):
+    report = entry("report", "report", cron="0 9 5 * *")
+    office.deploy(report, payroll(20, **once))
+    office.live_until(4, 10)
+    dependant = {key: value for key, value in payroll(20, after="report", **once).items() if key != "cron"}
+    return report, office.deploy(report, dependant)
+
+
+@EITHER
+def test_a_payment_that_begins_to_follow_a_job_that_has_run_is_outstanding(office, once):
+    _, printed = follow_the_report(office, once)
+    assert "a period is left out" in printed
+    assert office.outstanding() == [("payroll", "retimed")]
+    run_first_item(office)
+    office.live_until(5, 31)
+    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
+
+
+@EITHER
+def test_rolling_that_back_withdraws_the_item(office, once):
+    report, _ = follow_the_report(office, once)
+    office.deploy(report, payroll(20, **once))
+    office.live_until(4, 30)
+    assert (office.done["pay"], office.outstanding()) == ([4], [])
+
+
+def test_the_dependant_of_a_month_that_was_paid_by_hand_does_not_claim_that_a_run_paid_it(office):
+    office.deploy(payroll(10, once={"id": "payroll", "per": "month"}), payslips("payroll"))
+    office.cli("resolve hr/payroll --period 2027-04 --done --because 'paid by bank transfer'")
+    office.live_until(4, 11)
+    assert (office.done["pay"], office.outstanding()) == ([], [("payslips", "upstream_settled")])
+    for command in ("runs --outstanding", "why hr/payslips"):
+        assert "done by another run or resolved as done" in office.cli(command)
+    assert "Work is outstanding after a skip under `once`: hr/payslips" in office.cli("status")
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("pause_s", [0, 60])
+def test_two_items_of_one_month_pay_it_once(office, order, pause_s):
+    once = {"id": "payroll", "per": "month"}
+    office.deploy(payroll(25, once=once), payslips("payroll"))
+    live_until_friday_noon(office)
+    for day in (25, 28, 24):
+        office.deploy(payroll(day, once=once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    office.live_until(4, 30)
+    first, second = re.findall(r"fencepost ((?:rerun|backfill) .* --as-of \w+)", office.cli("runs --outstanding"))[
+        ::order
+    ]
+    office.cli(first)
+    office.client.advance(pause_s)
+    with suppress(AssertionError):  # the command may be refused, or its run skipped
+        office.cli(second)
+    office.live_until(5, 2)
+    assert office.done == {"pay": [4], "report": [4]}

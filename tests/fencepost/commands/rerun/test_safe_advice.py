@@ -1,0 +1,636 @@
+"""A command that is printed without a caution is safe to paste.
+
+Each test reads what the product prints, pastes commands into the CLI, and counts payments in a `Bank` of its own.
+"""
+
+import html
+import re
+from collections import Counter
+from dataclasses import dataclass
+from itertools import pairwise
+
+import pytest
+from msgspec import convert
+
+import fencepost.testing
+from fencepost.cli.output import plain
+from fencepost.cli.text.change_text import format_outcome
+from fencepost.client.results import Result
+from fencepost.conditions import find_conditions
+from fencepost.errors import Exit
+from fencepost.models.recovery.attestations import HostAttested
+from fencepost.models.status.cluster import StatusForm
+from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.worker.protocol import Accept
+from tests.support.console import console
+from tests.support.item_commands import command_of
+from tests.support.management import RECOVERY
+from tests.support.occurrences import HARMLESS
+from tests.support.pages import page_text
+from tests.support.required import BANK, DAY_MS, JOB, schedule, site_with
+
+DAY = 24 * 60
+"""Minutes. The site starts at midnight UTC, on day 0."""
+COMMAND = r"fencepost (?:rerun|backfill|redeliver) [^`\n]+"
+
+
+def daily(name="payout", hour=6, **settings):
+    return schedule(name, cron=f"0 {hour} * * *", **settings)
+
+
+def six(day):
+    return day * DAY + 6 * 60
+
+
+class Bank:
+    """Counts the payouts for each day. A manual run pays for the day on which it runs."""
+
+    def __init__(self, site):
+        self.site, self.paid = site, Counter()
+
+    def pay(self, run_id):
+        run = queries.run(self.site.db, run_id)
+        if run.schedule == "payout":
+            self.paid[((run.scheduled_for_ms or run.triggered_ms) - self.site.start_ms) // DAY_MS] += 1
+        return run_id
+
+    def work(self):
+        while row := self.site.db.execute("SELECT run_id FROM runs WHERE state = 'Pending' ORDER BY run_id").fetchone():
+            self.site.succeed(self.pay(*row))
+
+    async def paste(self, command):
+        printed = await self.site.cli(command)
+        assert printed.code is Exit.DONE, printed
+        self.work()
+        return dict(self.paid)
+
+    async def trigger(self, name="payout"):
+        self.site.clock.now_ms += 3_600_000
+        printed = await self.site.cli(f"trigger demo/{name}")
+        self.work()
+        return printed
+
+
+@dataclass
+class Advice:
+    """The advice for the only outstanding item."""
+
+    command: str | None
+    caution: str | None
+    may_have_run: bool
+
+
+async def advice(site):
+    """Return the advice, after checking that every interface prints the same caution before the same command."""
+    (item,) = await site.items()
+    command, caution = (item["action"]["command"], item["action"]["caution"]) if command_of(item) else (None, None)
+    (condition,) = (
+        each
+        for each in find_conditions(convert(await site.get("/v1/status"), StatusForm))
+        if each.name == "outstanding"
+    )
+    texts = [page_text(condition), item["note"] + " " + (command or "")]  # 0.7.0 prints the latter
+    lines = ["status", "runs --outstanding", *([f"show {item['run_id']}"] if item["run_id"] else ())]
+    texts += [(await site.cli(line)).out for line in lines]
+    for text in texts:
+        assert re.findall(COMMAND, text) == ([command] if command else []), text
+        before = text.partition(command)[0] if command else ""
+        assert caution in before if caution else " may " not in before.rpartition(", due ")[2], text
+    return Advice(command, caution, item["may_have_run"])
+
+
+async def bank_with(*schedules, **more):
+    site = await site_with(*(schedules or [daily()]), **more)
+    return site, Bank(site)
+
+
+def cut_off(site, run_id, **result):
+    site.report(site.launch(run_id), Accept, execution_id="x", started_ms=site.clock.now_ms)
+    site.clock.now_ms += 40_000
+    site.report(run_id, succeeded=False, ended_ms=site.clock.now_ms, **result)
+
+
+async def test_a_skipped_day_with_nothing_since_has_no_caution_and_pays_once():
+    site, bank = await bank_with()
+    await bank.trigger()  # the test of a new schedule belongs to an earlier period
+    site.succeed(site.due(six(0)))
+    site.skip(six(1), six(1))
+    site.succeed(bank.pay(site.due(six(2))))
+    found = await advice(site)
+    assert (found.caution, found.may_have_run) == (None, False)
+    assert (await site.get("/v1/why", namespace="demo", name="payout", to=site.at(six(1))))[-1]["says"].endswith(
+        f"a late run; `{found.command}` would run it"
+    )
+    assert await bank.paste(found.command) == {0: 1, 1: 1, 2: 1}
+
+
+@pytest.mark.parametrize(
+    ("result", "caution"),
+    [
+        ({"reason": "timeout", "exit_code": -15}, "It ran for 40 s and timed out; it may have finished."),
+        ({"reason": "exit", "exit_code": -9}, "It ran for 40 s and was killed; it may have finished."),
+        ({"reason": "exit", "exit_code": 137}, "It ran for 40 s and was killed; it may have finished."),
+        ({"reason": "exit", "exit_code": 1}, "It ran for 40 s and failed; it may have had effects before that."),
+    ],
+)
+async def test_a_payout_that_pays_and_then_fails(result, caution):
+    site, bank = await bank_with()
+    cut_off(site, bank.pay(site.due(six(0))), **result)
+    found = await advice(site)
+    assert (found.caution, found.may_have_run) == (caution, result["exit_code"] != 1)
+    assert await bank.paste(found.command) == {0: 2}
+
+
+@pytest.mark.parametrize("exit_code", [1, -9])
+async def test_the_caution_names_a_rerun_that_followed_the_checked_attempt(exit_code):
+    site, _ = await bank_with()
+    run_id = site.due(six(0))
+    cut_off(site, run_id, reason="exit", exit_code=-9)
+    checked = await advice(site)
+    await site.cli(checked.command)
+    cut_off(site, run_id, reason="exit", exit_code=exit_code)
+    added = "Each of 2 attempts may have had an effect, most recently attempt 2."
+    assert (await advice(site)).caution == f"{checked.caution} {added}"
+
+
+async def test_the_caution_of_a_timeout_is_specific_also_if_the_work_is_not_idempotent():
+    site, _ = await bank_with(daily(idempotent=False))
+    cut_off(site, site.due(six(0)), reason="timeout", exit_code=-15, failure_kind="cut_off")
+    assert (await advice(site)).caution == "It ran for 40 s and was interrupted; it may have finished."
+
+
+async def test_a_quick_failure_does_not_read_as_if_it_had_no_time_for_an_effect():
+    site, _ = await bank_with()
+    run_id = site.launch(site.due(six(0)))
+    site.report(run_id, Accept, execution_id="x", started_ms=site.clock.now_ms)
+    site.finish(run_id, succeeded=False)
+    assert (await advice(site)).caution == "It ran and failed; it may have had effects before that."
+
+
+async def test_a_trigger_that_was_skipped_during_the_days_run():
+    site, bank = await bank_with()
+    running = site.launch(bank.pay(site.due(six(0))))
+    site.clock.now_ms += 1_000
+    assert (await site.cli("trigger demo/payout")).code is Exit.REFUSED
+    site.finish(running, succeeded=True)
+    found = await advice(site)
+    assert (found.caution.startswith("A scheduled run succeeded at"), found.may_have_run) == (True, True)
+    assert await bank.paste(found.command) == {0: 2}
+
+
+@pytest.mark.parametrize("is_daily", [True, False])
+async def test_of_two_declined_runs_for_one_day_only_one_has_no_caution(is_daily):
+    settings = {"idempotent": False, "retry": {"attempts": 1, "on_exit_codes": [75]}}
+    site, bank = await bank_with(
+        daily(**settings) if is_daily else schedule("payout", cron=None, manual=True, **settings)
+    )
+
+    async def trigger():
+        site.clock.now_ms += 60_000
+        return (await site.post("/v1/trigger", {"namespace": "demo", "name": "payout"}))["run_id"]
+
+    for is_scheduled in (is_daily, False):
+        run_id = site.due(six(0)) if is_scheduled else await trigger()
+        site.report(site.launch(run_id), succeeded=False, reason="exit", exit_code=75, ended_ms=site.clock.now_ms)
+    items = await site.items()
+    (safe,) = (command_of(each) for each in items if each["action"]["caution"] is None)
+    assert [each["may_have_run"] for each in items] == [False, False]
+    assert await bank.paste(safe) == {0: 1}
+
+
+async def test_a_day_that_was_skipped_for_an_overlapping_run():
+    site, _ = await bank_with()
+    running = site.launch(site.due(six(0)))
+    assert site.due(six(1)) is None
+    site.finish(running, succeeded=True)
+    assert (await advice(site)).caution.startswith("An overlapping run succeeded at")
+
+
+async def test_idempotent_work_that_ran_beside_another_run():
+    site, _ = await bank_with(daily(idempotent=True, retry={"attempts": 1}, overlap="allow", max_concurrent=2))
+    first = site.launch(site.due(six(0)))
+    second = site.launch(site.due(six(1)))
+    site.clock.now_ms += 1_000
+    site.finish(second, succeeded=True)
+    site.finish(first, succeeded=False)
+    assert (await advice(site)).caution.startswith("An overlapping run succeeded at")
+
+
+@pytest.mark.parametrize("settings", [{}, {"idempotent": True, "retry": {"attempts": 1}}])
+@pytest.mark.parametrize("is_missed", [False, True])
+async def test_a_trigger_that_makes_up_for_the_day(settings, is_missed):
+    site, bank = await bank_with(daily(**settings))
+    site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
+    assert "outstanding work (1 in all), which a manual run does not settle" in (await bank.trigger()).out
+    found = await advice(site)
+    own = "" if is_missed or settings else " It ran and failed; it may have had effects before that."
+    ((manual,),) = site.db.execute("SELECT run_id FROM runs WHERE trigger_id IS NOT NULL")
+    assert (
+        found.caution
+        == f"A manual run succeeded at 2026-01-01T07:00:00Z (run {manual}); it may have done this work.{own}"
+    )
+    assert found.may_have_run
+    if is_missed:
+        assert "a manual run succeeded" in (await site.cli("why demo/payout")).out
+        assert "warning: a manual run succeeded at" in (await site.cli(f"{found.command} --dry-run")).out
+    assert await bank.paste(found.command) == {0: 2}
+
+
+@pytest.mark.parametrize("is_missed", [False, True])
+async def test_the_command_in_a_triggers_warning_settles_the_day(is_missed):
+    site, bank = await bank_with(daily(**HARMLESS))
+    site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
+    (command,) = re.findall("`(fencepost resolve .*?)`", (await bank.trigger()).out)
+    assert await bank.paste(command.replace("TEXT", "triggered")) == {0: 1}
+    assert await site.items() == []
+    assert "warnings" not in (await bank.trigger()).out
+
+
+async def test_the_command_in_a_triggers_warning_settles_only_one_of_several_missed_days():
+    site, bank = await bank_with()
+    site.skip(six(0), six(2), every=DAY)
+    (due, command), *_ = re.findall("the work due (.*?), run `(.*?)`", (await bank.trigger()).out)
+    assert (due, await bank.paste(command.replace("TEXT", "triggered"))) == (site.at(six(2)), {2: 1})
+    assert [(each["at"], each["count"]) for each in await site.items()] == [(site.at(six(0)), 2)]
+
+
+async def test_a_trigger_prints_no_resolution_for_missed_days_that_cannot_be_told_apart():
+    site, bank = await bank_with()
+    site.skip(six(0), six(2), every=DAY)
+    await site.apply(daily(hour=9))
+    printed = (await bank.trigger()).out
+    assert ("outstanding work (3 in all)" in printed, "fencepost resolve" in printed) == (True, False)
+
+
+@pytest.mark.parametrize("is_triggered", [False, True])
+@pytest.mark.parametrize("is_missed", [False, True])
+async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_missed, is_triggered):
+    site, bank = await bank_with(daily(**HARMLESS))
+    site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
+    (item,) = await site.items()
+    if is_triggered:
+        await bank.trigger()
+    key = site.key()
+    unmarked = command_of(item).partition(" --as-of ")[0]  # with its mark, it would be refused
+    for _ in range(2):  # the retry of a lost response warns too
+        printed = await site.cli(f"{unmarked} --key {key}")
+        assert (printed.code, "warnings" in printed.out) == (Exit.DONE, is_triggered)
+        assert ("a manual run succeeded at 2026-01-01T07:00:00Z" in printed.out) is is_triggered
+    if is_triggered and not is_missed:
+        (withdrawal,) = re.findall("`(fencepost cancel .*?)`", printed.out)
+        await site.cli(withdrawal)
+        bank.work()
+        assert bank.paid == {0: 1}
+
+
+async def trigger_dialog(site):
+    async with console((site.voter, site.follower)) as browser:
+        await browser.sign_in()
+        return await browser.get("act/trigger?schedule=demo/payout")
+
+
+@pytest.mark.parametrize("overlap", [{}, {"overlap": "allow", "max_concurrent": 2}])
+async def test_the_commands_in_a_triggers_warning_leave_only_the_waiting_retry(overlap):
+    site, bank = await bank_with(daily(retry={"attempts": 2, "backoff_ms": 60_000}, required=False, **overlap))
+    waiting = site.fail(site.due(six(0)))
+    assert f"runs/{waiting}" in await trigger_dialog(site)
+    printed = await site.cli("trigger demo/payout")
+    assert printed.code is (Exit.DONE if overlap else Exit.REFUSED)
+    *withdrawal, retry_now = re.findall("`(fencepost (?:cancel|rerun) .*?)`", printed.out)
+    assert (len(withdrawal), retry_now) == (bool(overlap), f"fencepost rerun {waiting} --state Pending")
+    for command in withdrawal:
+        await site.cli(command)
+    assert await bank.paste(retry_now) == {0: 1}
+
+
+@pytest.mark.parametrize("on_unknown", ["hold", "release"])
+async def test_a_trigger_warns_of_an_unknown_run_unless_it_is_released(on_unknown):
+    site, _ = await bank_with(
+        daily(overlap="allow", max_concurrent=2, required=False, on_unknown=on_unknown, idempotent=True)
+    )
+    lost = site.launch(site.due(six(0)))
+    site.live.commit(LoseOp(run_id=lost, attempt=1, why="worker_out_of_contact"))
+    assert (f"runs/{lost}" in await trigger_dialog(site)) is (on_unknown == "hold")
+    printed = await site.cli("trigger demo/payout")
+    assert (printed.code, "`fencepost unknown`" in printed.out) == (Exit.DONE, on_unknown == "hold")
+
+
+async def test_the_command_in_a_triggers_warning_settles_a_failure_that_is_not_required():
+    site, bank = await bank_with(daily(required=False, **HARMLESS))
+    failed = site.fail(site.due(six(0)))
+    assert f"runs/{failed}" in await trigger_dialog(site)
+    (command,) = re.findall("`(fencepost resolve .*?)`", (await bank.trigger()).out)
+    assert await bank.paste(command.replace("TEXT", "triggered")) == {0: 1}
+    assert (await site.cli(f"rerun {failed}")).code is Exit.REFUSED
+    assert f"runs/{failed}" not in await trigger_dialog(site)
+    assert "warnings" not in (await bank.trigger()).out
+
+
+async def test_a_manual_run_before_the_days_run_was_due():
+    site, bank = await bank_with()
+    await bank.trigger()
+    site.skip(six(0), six(0))
+    found = await advice(site)
+    assert found.caution.startswith("A manual run succeeded")
+    assert await bank.paste(found.command) == {0: 2}
+
+
+async def test_the_caution_outlasts_the_manual_runs_record():
+    site, bank = await bank_with()
+    site.skip(six(0), six(0))
+    await bank.trigger()
+    site.skip(six(1), six(60), "excluded", every=DAY)
+    site.prune()
+    assert site.run_ids() == set()
+    found = await advice(site)
+    assert "pruned" in found.caution
+    assert await bank.paste(found.command) == {0: 2}
+
+
+async def test_a_manual_run_of_a_dependant_is_a_reason_not_to_run_its_upstream():
+    site, bank = await bank_with(daily("load"), schedule(after="load", required=False))
+    site.skip(six(0), six(0), name="load")
+    await bank.trigger()
+    found = await advice(site)
+    assert (found.caution.startswith("Its success starts demo/payout, where a manual"), found.may_have_run) == (
+        True,
+        True,
+    )
+    assert await bank.paste(found.command) == {0: 2}
+
+
+async def test_the_backfill_of_a_dependant_that_a_resolution_prints_has_its_caution():
+    site, bank = await bank_with(daily("load"), schedule(after="load"))
+    failed = site.fail(site.due(six(0), "load"))
+    await bank.trigger()
+    *_, caution, command = (await site.cli(f"resolve {failed} --done --because 'by hand'")).out.splitlines()
+    assert caution.startswith("A manual run succeeded")
+    assert await bank.paste(command.strip()) == {0: 2}
+
+
+async def test_missed_days_of_a_schedule_with_max_runs():
+    site, bank = await bank_with(daily(max_runs=3))
+    site.skip(six(0), six(3), every=DAY)
+    found = await advice(site)
+    assert ("max_runs = 3" in found.caution, found.may_have_run) == (True, True)
+    await bank.paste(found.command)
+    for day in (4, 5, 6):
+        site.succeed(bank.pay(site.due(six(day))))
+    assert bank.paid.total() == 7
+
+
+@pytest.mark.parametrize(("last_day", "is_in_doubt"), [(0, True), (2, False), (2, True)])
+async def test_a_range_that_may_be_partly_done_says_to_check_each_day_before_it_is_resolved(last_day, is_in_doubt):
+    site, bank = await bank_with()
+    site.skip(six(0), six(last_day), every=DAY)
+    if is_in_doubt:
+        await bank.trigger()
+    conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
+    pages = [page_text(each) for each in conditions if each.name == "outstanding"]
+    texts = [*pages, (await site.cli("status")).out, (await site.cli("runs --outstanding")).out]
+    warned = ["Check each occurrence" in text.partition("fencepost resolve")[0] for text in texts]
+    assert warned == [is_in_doubt and last_day > 0] * 3
+
+
+async def test_the_backfill_of_a_day_that_never_launched_is_not_called_a_repeat():
+    site, _ = await bank_with()
+    site.skip(six(0), six(0))
+    assert (await site.cli((await advice(site)).command)).code is Exit.DONE
+    for command in ("runs --outstanding", "status"):
+        printed = (await site.cli(command)).out
+        assert "rerun or backfill has not finished" in printed
+        assert "again" not in printed
+
+
+async def test_show_promises_no_retry_of_an_idempotent_run_from_a_backup():
+    site, _ = await bank_with(daily(idempotent=True))
+    run_id = site.launch(site.due(six(0)))
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.live.machine.clear_caches()
+    printed = (await site.cli(f"show {run_id}")).out
+    assert "a repeat is harmless" in printed
+    assert "is retried" not in printed
+
+
+async def test_a_missed_day_whose_schedule_is_moved_later():
+    site, bank = await bank_with()
+    site.skip(six(0), six(0))
+    site.clock.now_ms += 60_000
+    await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, strict="true")
+    site.succeed(bank.pay(site.due(9 * 60)))
+    found = await advice(site)
+    assert (found.caution.startswith("A scheduled run succeeded at"), found.may_have_run) == (True, True)
+    assert "The schedule's times changed at" in found.caution
+    assert await bank.paste(found.command) == {0: 2}
+
+
+async def test_a_rejected_webhook_has_a_caution_only_after_a_restore():
+    site, bank = await bank_with(daily(webhook={"endpoint": "bank"}, retry={"attempts": 1}), endpoints=[BANK])
+    site.report(
+        site.launch(site.due(six(0))), succeeded=False, reason="http", http_status=400, ended_ms=site.clock.now_ms
+    )
+    assert (await advice(site)).caution is None
+    bank.paid[0] += 1  # by hand, after the backup
+    site.clock.now_ms += 60_000
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.live.machine.clear_caches()
+    found = await advice(site)
+    assert (found.caution.startswith("The cluster was restored"), found.may_have_run) == (True, True)
+    assert await bank.paste(found.command) == {0: 2}
+
+
+@pytest.mark.parametrize(
+    ("settings", "result", "may_have_run"),
+    [
+        ({"idempotent": True, "retry": {"attempts": 1}}, {"reason": "timeout"}, True),
+        (
+            {"idempotent": False, "retry": {"attempts": 1, "on_exit_codes": [75]}},
+            {"reason": "exit", "exit_code": 75},
+            False,
+        ),
+        ({}, {"reason": "refused"}, False),
+    ],
+)
+async def test_an_attempt_whose_repeat_is_harmless_has_no_caution(settings, result, may_have_run):
+    site, bank = await bank_with(daily(**settings))
+    site.report(site.launch(site.due(six(0))), succeeded=False, ended_ms=site.clock.now_ms, **result)
+    found = await advice(site)
+    assert (found.caution, found.may_have_run) == (None, may_have_run)
+    assert await bank.paste(found.command) == {0: 1}
+
+
+@pytest.mark.parametrize("excluded", [[0], [1], [0, 2], [0, 1, 2]])
+async def test_no_backfill_is_printed_for_days_that_are_excluded_since(excluded):
+    site, bank = await bank_with()
+    site.skip(six(0), six(2), every=DAY)
+    await site.apply(daily(exclude=[f"2026-01-0{day + 1}" for day in excluded]))
+    while commands := [command_of(each) for each in await site.items() if command_of(each)]:
+        before = bank.paid.total()
+        await bank.paste(commands[0])
+        assert bank.paid.total() > before, "the command did nothing"
+    assert sorted(bank.paid.elements()) == sorted({0, 1, 2} - {*excluded})
+    assert "now excludes it" in (await site.cli("runs --outstanding")).out
+    assert not re.search(COMMAND, (await site.cli("why demo/payout --from 3d")).out)
+
+
+async def test_a_retiming_warns_of_the_inner_days_and_their_advice_runs_what_it_says():
+    site, bank = await bank_with()
+    site.skip(six(0), six(3), every=DAY)
+    site.clock.now_ms += 60_000
+    reply = await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, strict="true")
+    assert any("backfill or resolve them before you apply this" in each for each in reply["warnings"])
+    assert "runs only those" in (await site.cli("status")).out
+    assert await bank.paste((await advice(site)).command) == {0: 1, 3: 1}
+    assert (await advice(site)).command is None
+
+
+@pytest.mark.parametrize("option", ["", " --dry-run"])
+async def test_a_rerun_of_outstanding_work_says_what_it_left(option):
+    site, _ = await bank_with()
+    site.fail(site.due(six(0)))
+    site.skip(six(1), six(4), every=DAY)
+    printed = await site.cli(f"rerun --outstanding{option}")
+    assert printed.code is Exit.DONE
+    assert "left 4 outstanding occurrences (4 skipped without a run)" in printed.err
+    assert "outstanding" not in (await site.cli(f"rerun --outstanding --namespace other{option}")).err
+
+
+async def failed_jobs(**settings):
+    """Return a site with a failed job for each of these values of `idempotent`, and the runs by job ID."""
+    site, runs = await site_with(), {}
+    for job_id, idempotent in settings.items():
+        declared = {} if idempotent is None else {"idempotent": idempotent}
+        reply = await site.post("/v1/jobs", JOB | {"id": job_id, "retry": {"attempts": 1}} | declared)
+        site.clock.now_ms += 1_000
+        runs[job_id] = site.fail(reply["run_id"])
+    return site, runs
+
+
+def pending(site, runs):
+    return [job_id for job_id, run_id in runs.items() if queries.run(site.db, run_id).state.value == "Pending"]
+
+
+async def test_a_bulk_rerun_passes_over_work_that_is_not_idempotent_and_counts_the_doubt():
+    site, runs = await failed_jobs(charge=False, mail=None, report=True)
+    for option in (" --dry-run", ""):
+        printed = await site.cli(f"rerun --namespace demo{option}")
+        assert printed.code is Exit.DONE
+        assert f"left 2 runs, such as {runs['charge']}: the work is not idempotent" in printed.err
+    (result,) = (await site.post("/v1/rerun/batch", {"run_ids": [runs["charge"]]}))["results"]
+    assert (result["refusal"]["code"], pending(site, runs)) == ("not_selected", ["report"])
+    for option, step in ((" --dry-run", "for a reason, see"), ("", "check the effects, starting with")):
+        printed = await site.cli(f"rerun --namespace demo --may-have-run{option}")
+        doubt = f"2 reruns may repeat an effect of an earlier attempt or of another run; {step} `fencepost show "
+        assert doubt in printed.err
+    assert pending(site, runs) == ["charge", "mail", "report"]
+
+
+async def test_may_have_run_lifts_no_other_check():
+    site, runs = await failed_jobs(resolved=False)
+    await site.post("/v1/resolve", {"run_id": runs["resolved"], "outcome": "done"})
+    runs["declined"] = (await site.post("/v1/jobs", JOB | {"idempotent": False}))["run_id"]
+    site.report(
+        site.launch(runs["declined"]), succeeded=False, reason="raised", permanent=True, ended_ms=site.clock.now_ms
+    )
+    await site.cli("rerun --namespace demo --may-have-run")
+    assert pending(site, runs) == []
+
+
+@pytest.mark.parametrize("earlier", [None, False, True])
+@pytest.mark.parametrize("latest", [None, False, True])
+async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun_passes_over(earlier, latest):
+    settings = {f"job{n}": earlier for n in range(10)} | {"last": latest}
+    site, runs = await failed_jobs(**settings)
+    (line,) = (each for each in (await site.cli("status")).out.splitlines() if "11 jobs of task pay" in each)
+    (command,) = re.findall(COMMAND, line)
+    assert "may have had effects" in line.partition(command)[0]
+    assert command.endswith(" --dry-run") == (not latest) == (" --as-of " not in command)
+    printed = await site.cli(command)
+    assert pending(site, runs) == [job for job in runs if settings[job] and latest]
+    caution = "it ran .* it may have had effects "
+    if not latest:  # a preview words it once, and each command cites it
+        caution = "see " + re.search(rf"(caution \d+), for .*: {caution}", printed.err, re.IGNORECASE)[1]
+    offers = re.findall(f"job:(.+): {caution}.*`({COMMAND})`", printed.err)
+    commands = {job: offer.rpartition(" --as-of ")[0] for job, offer in offers}
+    assert commands == {job: f"fencepost rerun {runs[job]}" for job in runs if not settings[job]}
+
+
+@pytest.mark.parametrize("states", ["", " --state Quiesced"])
+async def test_a_bulk_rerun_prints_the_rerun_of_interrupted_work_that_no_state_would_select(states):
+    site, bank = await bank_with(daily(idempotent=False))
+    cut_off(site, site.due(six(0)), reason="timeout", failure_kind="cut_off")
+    printed = await site.cli(f"rerun --outstanding{states}")
+    (command,) = re.findall(f"it may have finished; .*`({COMMAND})`", printed.err)
+    assert await bank.paste(command) == {0: 1}
+
+
+async def test_a_bulk_rerun_leaves_most_single_reruns_to_its_preview():
+    site, _ = await failed_jobs(**{f"job{n}": False for n in range(12)})
+    printed = await site.cli("rerun --namespace demo")
+    assert len(re.findall(COMMAND, printed.err)) == 10
+    assert printed.err.endswith("--dry-run also prints the command for 2 more such runs")
+
+
+@pytest.mark.parametrize("count", [2, 21])
+@pytest.mark.parametrize("idempotent", [None, False])
+async def test_an_attestation_prints_reruns_that_run_every_job_and_each_has_a_caution(count, idempotent):
+    site, runs = await site_with(), {}
+    for n in range(count):
+        declared = {} if idempotent is None else {"idempotent": idempotent}
+        runs[n] = site.launch((await site.post("/v1/jobs", JOB | {"id": f"j{n}"} | declared))["run_id"], host="web-1")
+        site.live.commit(LoseOp(run_id=runs[n], attempt=1, why="worker_out_of_contact"))
+    site.clock.now_ms += DAY_MS
+    rows = [
+        {name: row[name] for name in ("run_id", "attempt", "row_revision")} for row in await site.get("/v1/unknown")
+    ]
+    body = {"host": "web-1", "attempts": rows} | dict.fromkeys(("attester", "statement", "evidence"), "checked")
+    lines = plain(
+        format_outcome(Result(await site.post("/v1/attest/host", body, principal=RECOVERY), HostAttested))
+    ).splitlines()
+    offers = [(previous, *re.findall(COMMAND, line)) for previous, line in pairwise(lines) if re.search(COMMAND, line)]
+    assert all(" --as-of " in command for _, command in offers)
+    offers = [(previous, command) for previous, command in offers if " RUN " not in command]
+    assert all(previous.startswith("caution: ") for previous, _ in offers)
+    assert [command for _, command in offers if "--host" in command] == []
+    for _, command in offers:
+        await site.cli(command)
+    assert pending(site, runs) == list(runs)
+
+
+def test_the_python_client_logs_the_resubmission_of_a_failed_job(caplog):
+    with fencepost.testing.Client() as client:
+        client.submit("charge", namespace="shop", id="order-1", delay=3_600).cancel()
+        again = client.submit(
+            "charge", namespace="shop", id="order-1", delay=3_600
+        )  # pytest turns a Python warning into an error
+    assert (again.created, len(again.warnings)) == (False, 1)
+    assert "'order-1' already exists and is Cancelled" in caplog.text
+
+
+async def test_submitting_a_failed_jobs_id_again_warns_and_runs_nothing():
+    site, runs = await failed_jobs(j=None)
+    body = JOB | {"retry": {"attempts": 1}}
+    (warning,) = (await site.post("/v1/jobs", body))["warnings"]
+    assert warning.startswith("job 'j' already exists and is Failed, so this submission runs nothing")
+    assert (await site.post("/v1/jobs/batch", {"jobs": [body]}))["results"][0]["job"]["warnings"] == [warning]
+    assert pending(site, runs) == []
+    await site.cli(f"rerun {runs['j']}")
+    site.succeed(runs["j"])
+    assert "warnings" not in await site.post("/v1/jobs", body)
+
+
+async def test_the_console_warns_before_it_acts():
+    site, bank = await bank_with()
+    failed = site.fail(site.due(six(0)))
+    async with console((site.voter, site.follower)) as browser:
+        await browser.sign_in()
+        dialog = html.unescape(await browser.get("act/trigger?schedule=demo/payout"))
+        assert ("does not settle" in dialog, "fencepost resolve" in dialog) == (True, False)
+        await bank.trigger()
+        await site.apply(daily(command={"argv": ["payout"], "timeout_ms": 60_000}))
+        (button,) = re.findall(r'hx-get="[./]*(act/rerun\?[^"]+)"', await browser.get("runs?outstanding=true"))
+        for path in ("", "runs?outstanding=true", "schedules/demo/payout", f"runs/{failed}", html.unescape(button)):
+            assert "A manual run succeeded at" in await browser.get(path), path
+        assert 'name="current" value="true" checked' in await browser.get(html.unescape(button))

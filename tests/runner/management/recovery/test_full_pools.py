@@ -1,0 +1,67 @@
+"""A pool that Unknown jobs fill, on the real state machine."""
+
+import msgspec
+import pytest
+
+from fencepost.conditions import find_conditions
+from fencepost.models.status.cluster import StatusForm
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from tests.support.live_management import change, claim_and_admit, live_cluster
+from tests.support.management import TENANT, decoded
+
+JOB = {"namespace": "shop", "call": {"task": "charge"}}
+
+
+async def launch_jobs(lost, running=0, **fields):
+    """Return the owner of a cluster whose default pool has two slots."""
+    owner, _, live = live_cluster()
+    await change(owner, "/v1/apply", {"pools": [{"name": "default", "limit": 2}]}, 100)
+    for n in range(lost + running):
+        run_id = decoded(await change(owner, "/v1/jobs", JOB | {"id": str(n)} | fields, n))["run_id"]
+        claim_and_admit(owner, live, run_id)
+        if n < lost:
+            live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+    return owner
+
+
+async def pool_problems(owner, **more):
+    status = msgspec.json.decode((await owner.ask("GET", "/v1/status", **more)).body, type=StatusForm)
+    return [each.message for each in find_conditions(status) if each.name == "pool_blocked"]
+
+
+@pytest.mark.parametrize(
+    ("lost", "running", "message"),
+    [(2, 0, "hold 2 slots, so no other run can start in it."), (1, 1, "hold 1 slot."), (1, 0, None), (0, 2, None)],
+)
+async def test_status_names_a_full_pool_with_unknown_runs(lost, running, message):
+    expected = f"Pool default is full (limit 2), and runs with an unknown outcome {message}"
+    problems = await pool_problems(await launch_jobs(lost, running))
+    assert [each.partition(" Resolve")[0] for each in problems] == ([] if message is None else [expected])
+
+
+async def test_a_notification_does_not_wait_for_a_full_pool():
+    owner = await launch_jobs(2)
+    rule = {"namespace": "shop", "name": "on-call", "on": ["unknown"], "command": {"argv": ["page"]}}
+    await change(owner, "/v1/apply", {"notify": [rule]}, 50)
+    notification = await change(owner, "/v1/trigger", {"namespace": "shop", "name": "on-call"}, 51)
+    job = await change(owner, "/v1/jobs", JOB | {"id": "waits"}, 52)
+    shown = [decoded(await owner.ask("GET", f"/v1/runs/{decoded(each)['run_id']}")) for each in (notification, job)]
+    assert [each["waiting"]["code"] for each in shown] == ["no_worker", "pool_full"]
+
+
+async def test_a_tenant_sees_only_a_full_pool_that_its_runs_wait_for():
+    owner = await launch_jobs(2)
+    assert await pool_problems(owner, principal=TENANT) == []
+    await change(owner, "/v1/jobs", JOB | {"namespace": "demo", "id": "mine"}, 50)
+    assert len(await pool_problems(owner, principal=TENANT)) == 1
+
+
+@pytest.mark.parametrize(
+    ("given", "shown", "held"), [(None, "hold", 2), ("prove", "prove", 2), ("release", "release", 0)]
+)
+async def test_on_unknown_decides_whether_a_lost_job_holds_its_slot(given, shown, held):
+    owner = await launch_jobs(2, on_unknown=given)
+    job = decoded(await owner.ask("GET", "/v1/job", namespace="shop", id="0"))
+    assert (job["state"], job["on_unknown"]) == ("Unknown", shown)
+    assert decoded(await owner.ask("GET", "/v1/status"))["unresolved"] == held
+    assert len(await pool_problems(owner)) == bool(held)

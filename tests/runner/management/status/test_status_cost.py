@@ -1,0 +1,62 @@
+"""The status, the metrics and the console's first page cost nothing for a healthy schedule, and little for a busy one."""
+
+from fencepost.runner.management.api.outstanding.late import MAX_GROUPS
+from tests.support.console import console
+from tests.support.large_site import DUE_MINUTE, large_site
+from tests.support.required import DAY_MS
+from tests.support.step_meter import metering
+
+
+async def costs_of_reads(healthy):
+    """Return the work of each read with a pause and killed processes, and then during a long freeze."""
+    site = await large_site(healthy=healthy, paused=1, killed=1, failed=1, late=1, unplanned=1)
+    async with console((site.voter, site.follower)) as browser:
+        await browser.sign_in()
+
+        async def overview():
+            assert "demo/paused-000000" in await browser.get()
+
+        async def metrics():
+            assert (await site.voter.ask("GET", "/metrics", schedules="10")).status == 200
+
+        async def measure():
+            for read in (lambda: site.get("/v1/status"), lambda: site.get("/v1/schedules/count"), metrics, overview):
+                with metering(site) as meter:
+                    await read()
+                yield meter.total
+
+        costs = [each async for each in measure()]
+        await site.post("/v1/freeze", {})
+        site.clock.now_ms += 2 * DAY_MS
+        status = await site.get("/v1/status")  # reads every calendar, once for the whole freeze
+        assert [each["name"] for each in status["late"]] == ["late-000000", "unplanned-000000"]
+        assert [len(status[each]) for each in ("paused", "killed_processes", "troubled")] == [1, 1, 1]
+        return costs + [each async for each in measure()]
+
+
+async def test_healthy_schedules_cost_nothing():
+    few, many = await costs_of_reads(300), await costs_of_reads(2_300)
+    for small, large in zip(few, many, strict=True):
+        assert large.sql_steps < small.sql_steps + 2_000, str(large)  # one step for each further schedule
+        assert large.calendar_searches == small.calendar_searches
+
+
+async def steps_of_status_in_a_burst(busy):
+    """Return the SQLite steps of a status while that many runs are Pending: first in time, and then late."""
+    site, steps = await large_site(late=busy), []
+    for waited_ms, listed in ((DAY_MS - 1, 0), (DAY_MS, MAX_GROUPS)):
+        site.clock.now_ms = site.at_ms(DUE_MINUTE) + waited_ms
+        with metering(site) as meter:
+            status = await site.get("/v1/status")
+        names = [each["name"] for each in status["late"]]
+        assert (len(names), names) == (listed, sorted(set(names)))
+        assert ("late" in status["truncated"]) == bool(listed)
+        steps.append(meter.total.sql_steps)
+    return steps
+
+
+async def test_a_burst_costs_the_status_only_a_pass_over_one_index():
+    few, many = await steps_of_status_in_a_burst(600), await steps_of_status_in_a_burst(1_600)
+    in_time, late = ((large - small) / 1_000 for small, large in zip(few, many, strict=True))
+    assert in_time < 90, "the searches for stalls and for late work"
+    assert late < 50, "the search for late work stops once the list is full"

@@ -1,0 +1,1 @@
+"""The command engine, and the keepers that supervise its processes."""

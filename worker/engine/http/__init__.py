@@ -1,0 +1,1 @@
+"""The engines for webhooks and remote jobs."""

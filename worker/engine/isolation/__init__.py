@@ -1,0 +1,1 @@
+"""The engine for tasks that run in a process of their own."""

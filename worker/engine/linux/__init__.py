@@ -1,0 +1,1 @@
+"""Evidence from the kernel about processes and containers."""

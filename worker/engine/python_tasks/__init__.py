@@ -1,0 +1,1 @@
+"""The in-process task engine, and what it shares with isolated tasks."""

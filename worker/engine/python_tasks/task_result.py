@@ -1,0 +1,285 @@
+"""Turns a task's return value or exception into text that is safe to store. Formatting never changes an outcome."""
+
+import inspect
+import logging
+import reprlib
+import traceback
+from contextlib import suppress
+from types import AsyncGeneratorType, CoroutineType, GeneratorType, TracebackType
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from fencepost.error_digest import MAX_WHOLE_BYTES, find_identifiers, truncation_note
+from fencepost.worker.engine.python_tasks import task_log
+from fencepost.worker.engine.python_tasks.short_traceback import short_traceback
+from fencepost.worker.task import (
+    CURRENT_TRACKER,
+    PermanentError,
+    Run,
+    arguments_of,
+    asks_for_retry,
+    idempotent_setting,
+    is_last_attempt,
+    isolated_modules,
+    may_retry,
+    stop_request,
+    unresolved_retry_on,
+)
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater, describe_unresolved, policy_of
+
+if TYPE_CHECKING:
+    from fencepost.worker.engine.tracked_work.tracking import Tracker
+
+_DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
+_REQUESTS: Final = (RetryLater, BaseExceptionGroup)
+_MAX_LINE: Final = 400
+_MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would slow every isolated start
+_CONTROLS: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
+_MAX_PARTS: Final = _MAX_LINE // 2
+_NEEDS_MAIN_THREAD: Final = ("only works in main thread", "There is no current event loop in thread")
+"""The errors of `signal` and `asyncio` outside the main thread. They have no exception type of their own."""
+
+
+class _ShortRepr(reprlib.Repr):
+    """Prints a value whole if it can fit in a line, and otherwise gives up after a bounded amount of work."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        for limit in [name for name in vars(self) if name.startswith("max")]:
+            setattr(self, limit, _MAX_LINE)
+        self._parts_left = _MAX_PARTS
+
+    def repr1(self, x: object, level: int) -> str:
+        self._parts_left -= 1
+        if self._parts_left < 0:
+            raise OverflowError
+        return super().repr1(x, level)
+
+
+class Result(NamedTuple):
+    """How a function finished.
+
+    Attributes:
+        evidence: one line about the return value or exception.
+        tail: the traceback, shortened if necessary.
+        called: False only if a hook raised before the function was called.
+        logged: the failure is already in the application's log.
+        permanent: it raised `PermanentError`, or an exception that `retry_on` does not list.
+        gave_up: it raised after a stop request.
+        possibly_completed: names tracked work that was then in flight and did not fail (`tracking.Tracker`).
+        retry_in_ms: the delay of the `RetryLater` that it raised.
+        postponed: it raised only `RetryLater`, and has an attempt left.
+        retry_excluded: it is `permanent` only because of `retry_on`.
+        asked_for_retry: it raised only `RetryLater`.
+        is_listed: it raised only that, or what an explicit `retry_on` lists.
+        was_stopped: a stop request preceded its exception. The engine may know of one that the function did not.
+        forbids_repeat: its task declares `idempotent=False`.
+        stops_retries: it is idempotent and raised `PermanentError`. An interruption would be retried in spite of that.
+        unfinished: why a success may not have completed the work: `protocol.HOOK` or `protocol.BACKGROUND`.
+    """
+
+    succeeded: bool
+    evidence: str = ""
+    tail: str = ""
+    called: bool = True
+    logged: bool = False
+    permanent: bool = False
+    gave_up: bool = False
+    possibly_completed: str = ""
+    retry_in_ms: int | None = None
+    postponed: bool = False
+    retry_excluded: bool = False
+    asked_for_retry: bool = False
+    is_listed: bool = False
+    was_stopped: bool = False
+    forbids_repeat: bool = False
+    stops_retries: bool = False
+    unfinished: str = ""
+
+    @property
+    def requests_retry(self) -> bool:
+        """Whether the task asks for a retry. A stop request can cause a listed exception at any point."""
+        return self.asked_for_retry or (self.is_listed and not self.was_stopped)
+
+    def with_work_of(self, tracker: "Tracker") -> "Result":
+        """Return the result with what is now known of the work that was in flight when the function gave up."""
+        if not self.gave_up or self.stops_retries:
+            return self
+        return self._replace(possibly_completed=one_line(tracker.possibly_completed()))
+
+    def with_note(self, note: str) -> "Result":
+        """Return the same outcome with more evidence."""
+        return self._replace(evidence="; ".join(filter(None, (self.evidence, one_line(note)))))
+
+
+_RETURNED_NONE: Final = Result(succeeded=True)
+
+
+def from_value(value: object) -> Result:
+    """Return a successful result, with the returned value as evidence unless it is None. A long one is abbreviated.
+
+    Raises:
+        TypeError: the value is a coroutine or generator, so the task's code has not run.
+    """
+    if value is None:
+        return _RETURNED_NONE
+    if issubclass(type(value), _DEFERRED):  # `isinstance` would evaluate a lazy proxy
+        _reject_unstarted(value)
+    text = "a value that cannot be printed"
+    with suppress(BaseException):
+        text = one_line(_whole_repr(value) or reprlib.repr(value))
+    return Result(succeeded=True, evidence=f"returned {text}")
+
+
+def _whole_repr(value: object) -> str | None:
+    with suppress(OverflowError, RecursionError):
+        text = _ShortRepr().repr(value)
+        return text if len(text) < _MAX_LINE else None
+    return None
+
+
+def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Result:
+    """Return the result of a function that raised, and log the traceback. `sys.exit(0)` is a success.
+
+    Unless the task was `called`, it is a failure. The engine logs instead if the task postponed itself, or after a stop
+    request that may be a cancellation.
+    """
+    if called and exit_status(fault) == 0:
+        return Result(succeeded=True, evidence="called sys.exit(0)")
+    summary = describe_exception(fault)
+    tail = summary.encode()[:_MAX_TAIL_BYTES].decode(errors="ignore")
+    with suppress(BaseException):
+        trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
+        tracker = CURRENT_TRACKER.get()
+        tail = _format_traceback(fault, trace, "" if tracker is None else tracker.package, run)
+    request = stop_request(run)
+    evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
+    if any(each in summary for each in _NEEDS_MAIN_THREAD) and run.task not in isolated_modules():
+        evidence += '; a worker calls tasks in other threads, so give this one isolation="process"'
+    is_failure = not request.is_set or bool(request.fails_for)
+    members = _members(fault)
+    permanent = any(issubclass(type(each), PermanentError) for each in members)
+    if excluded := called and not permanent and not _is_listed(fault, run):
+        permanent, evidence = True, f"{evidence}; not listed in retry_on{_note_unresolved(run)}"
+    is_retry_later = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
+    if is_retry_later and is_last_attempt(run):
+        evidence += "; no attempts are left"
+    postponed = is_retry_later and is_last_attempt(run) is False
+    result = Result(succeeded=False, evidence=evidence, tail=tail, permanent=permanent, retry_excluded=excluded)
+    if called:
+        result = result._replace(
+            retry_in_ms=_requested_delay_ms(members),
+            postponed=postponed,
+            asked_for_retry=_asks_for_retry(fault, run, by_listing=False),
+            is_listed=_asks_for_retry(fault, run, by_listing=True),
+            was_stopped=request.is_set or request.is_announced,
+            forbids_repeat=policy_of(run.task).idempotent is False,
+            stops_retries=permanent and not excluded and idempotent_setting(run) is True,
+        )
+    if is_failure and not postponed:
+        result = result._replace(logged=_log_exception(fault, run, result, called=called))
+    return result
+
+
+def _format_traceback(fault: BaseException, trace: TracebackType | None, package: str, run: Run) -> str:
+    """Format an exception as Python does if that fits. Otherwise shorten it, and add the digest of the whole."""
+    whole = escape("".join(traceback.format_exception(type(fault), fault, trace)).rstrip())
+    if len(whole.encode()) <= MAX_WHOLE_BYTES and not isinstance(fault, BaseExceptionGroup):
+        return whole
+    short = escape(short_traceback(fault, trace, package, MAX_WHOLE_BYTES))
+    fitted = short.encode()[:MAX_WHOLE_BYTES].decode(errors="ignore")  # escaping can lengthen it
+    return f"{fitted}\n{truncation_note(whole, find_identifiers(run.job_id, arguments_of(run)))}"
+
+
+def _log_exception(fault: BaseException, run: Run, result: Result, *, called: bool) -> bool:
+    """Log a failure, and return as `task_log.log_failure`."""
+    reason, detail = stop_request(run).fails_for or "raised", result.evidence
+    if result.permanent and not result.retry_excluded:
+        reason = "permanent"
+    elif called and not result.requests_retry:
+        idempotent = idempotent_setting(run)
+        reason, detail = task_log.describe_unrequested(
+            reason, detail, idempotent=idempotent, is_cut_off=result.was_stopped, is_excluded=result.retry_excluded
+        )
+    return task_log.log_failure(run, reason, detail, fault=fault)
+
+
+def _members(fault: BaseException) -> list[BaseException]:
+    """Return an exception and, if it is a group as a `TaskGroup` raises, all that it contains."""
+    with suppress(BaseException):
+        if isinstance(fault, BaseExceptionGroup):
+            return [fault, *(member for each in fault.exceptions for member in _members(each))]
+    return [fault]
+
+
+def _is_listed(fault: BaseException, run: Run) -> bool:
+    """Return whether `retry_on` allows a retry after an exception, which may run application code to find out."""
+    with suppress(BaseException):
+        return may_retry(run, fault)
+    return False
+
+
+def _asks_for_retry(fault: BaseException, run: Run, *, by_listing: bool) -> bool:
+    with suppress(BaseException):  # as in `_is_listed`
+        return asks_for_retry(run, fault, by_listing=by_listing)
+    return False
+
+
+def _note_unresolved(run: Run) -> str:
+    with suppress(BaseException):
+        if names := unresolved_retry_on(run):
+            return f"; {one_line(describe_unresolved(names))}"
+    return ""
+
+
+def _requested_delay_ms(members: list[BaseException]) -> int | None:
+    """Return the longest delay of any `RetryLater` among the exceptions."""
+    with suppress(BaseException):
+        delays_ms = (each.after_ms for each in members if isinstance(each, RetryLater))
+        return max((min(max(int(each), 0), MAX_RETRY_IN_MS) for each in delays_ms if each is not None), default=None)
+    return None
+
+
+def exit_status(fault: BaseException) -> int:
+    """Return the exit status of a script that raised this exception; never 0 for a failure."""
+    with suppress(BaseException):
+        if isinstance(fault, SystemExit) and isinstance(fault.code, int | None):
+            return (fault.code % 256 or 1) if fault.code else 0
+    return 1
+
+
+def describe_exception(fault: BaseException) -> str:
+    """Return an exception's type and message as one line."""
+    text = "an exception that cannot be printed"
+    with suppress(BaseException):
+        kind = type(fault)
+        text = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
+        text = f"{text}: {fault!s}".removesuffix(": ")
+    return one_line(text)
+
+
+class EscapingFormatter(logging.Formatter):
+    """Keeps control characters in exception messages from reaching a terminal or log file."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the message and traceback, with control characters other than tab and newline escaped."""
+        return escape(super().format(record))
+
+
+def _reject_unstarted(value: object) -> None:
+    """Raise TypeError for an unstarted coroutine, which is closed, or generator. Generator expressions pass."""
+    if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
+        value.close()
+        raise TypeError("the task returned a coroutine that was never awaited; await it in an `async def`")
+    unstarted = inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED
+    if (unstarted or inspect.isasyncgen(value)) and getattr(value, "__name__", "") != "<genexpr>":
+        raise TypeError("the task returned a generator whose code has not run; iterate over it, or remove `yield`")
+
+
+def one_line(text: str) -> str:
+    """Collapse whitespace, escape the text and truncate it to _MAX_LINE characters."""
+    return escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
+
+
+def escape(text: str) -> str:
+    """Escape control characters, and lone surrogates such as those in an undecodable file name."""
+    return text.encode(errors="backslashreplace").decode().translate(_CONTROLS)

@@ -1,0 +1,481 @@
+"""The in-process task engine: calls a Python function once and waits for it and for the work it handed off."""
+
+import asyncio
+import contextvars
+import os
+import threading
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from types import FunctionType
+from typing import Final, TypeVar
+
+from fencepost.log import get_logger
+from fencepost.worker.capability import LaunchCapability
+from fencepost.worker.engine.base import Liveness, StillRunning, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.commands.record import Limits
+from fencepost.worker.engine.disk_space import DiskSpace
+from fencepost.worker.engine.isolation.open_files import flush_at_exit
+from fencepost.worker.engine.linux.cgroup import is_empty
+from fencepost.worker.engine.linux.container import Container
+from fencepost.worker.engine.linux.oom_kills import find_counter
+from fencepost.worker.engine.linux.pid_namespace import proof_of_end
+from fencepost.worker.engine.linux.process_lock import ProcessLock, has_holder_exited
+from fencepost.worker.engine.linux.survived_kills import SurvivedKills
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
+from fencepost.worker.engine.python_tasks import django_caches, stuck_code
+from fencepost.worker.engine.python_tasks.loop_watchdog import LoopWatchdog
+from fencepost.worker.engine.python_tasks.running_calls import RunningCalls
+from fencepost.worker.engine.python_tasks.signature import Signature
+from fencepost.worker.engine.python_tasks.task_attempt import (
+    accept_arguments,
+    build_run,
+    log_if_failed,
+    task_ending,
+    task_outcome,
+)
+from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
+from fencepost.worker.engine.python_tasks.task_result import Result, escape, one_line
+from fencepost.worker.engine.tracked_work import instrumentation
+from fencepost.worker.engine.tracked_work.sentinel import Sentinels
+from fencepost.worker.engine.tracked_work.subprocess_exits import SubprocessExits
+from fencepost.worker.engine.tracked_work.tracking import Tracker
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
+from fencepost.worker.ports import Clock
+from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
+from fencepost.worker.task import CURRENT_TRACKER, Run, idempotent_setting, registered_hooks, stop_request
+from fencepost.worker.task_registrations import log_once
+from fencepost.worker.task_warnings import task_warnings
+
+STOP_GRACE_S: Final = Limits().stop_grace_s
+"""How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
+STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
+"""How long after a request a stop is unconfirmed. The owner's default for a cancellation is the same."""
+LEFTOVERS_AFTER_S: Final = 5.0
+"""How long a call waits for tracked work before it reports that to the cluster."""
+_FIRST_POLL_S: Final = 0.001
+_MAX_POLL_S: Final = 0.25
+_SIGNAL_POLL_S: Final = 0.1
+_NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
+
+T = TypeVar("T")
+
+_log = get_logger("worker.tasks")
+
+
+class TaskEngine:
+    """Calls tasks in this process: implements `base.HostEngine`. Create it inside a running event loop.
+
+    Attributes:
+        calls: the calls whose function or tracked work is still running.
+        oom_kills: shows the next worker whether this one, and so its calls, ran out of memory.
+        process_lock: while it is held, a successor can confirm the exit of this process for the calls that it makes.
+    """
+
+    def __init__(
+        self, tasks: Mapping[str, Signature], clock: Clock, data_dir: Path, sentinels: Sentinels | None = None
+    ) -> None:
+        """Install work tracking if there are tasks. `data_dir` holds the ledger. An embedded worker has `sentinels`."""
+        self._sentinels = sentinels
+        self._tasks = tasks
+        self._clock = clock
+        self._data_dir = data_dir
+        self._disk = DiskSpace(data_dir)
+        self.process_lock = ProcessLock(data_dir)
+        self.oom_kills = SurvivedKills(data_dir, find_counter())
+        self.calls = RunningCalls[Call](clock)
+        loop = asyncio.get_running_loop()
+        self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
+        for name in tasks:
+            for warning in task_warnings(name, resolve_celery=False):
+                log_once(warning)
+        if tasks:
+            instrumentation.install()
+            flush_at_exit()
+            django_caches.forget_pools()
+
+    def receipt_in_advance(self, _claim: Claim) -> Receipt:
+        """Return the receipt of any call: this process (see `base.ReceiptIssuer`)."""
+        return Receipt(f"process {os.getpid()}", self._clock.wall_ms(), self.process_lock.name)
+
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> "Call":
+        """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`).
+
+        Spends the capability. Raises Refused for invalid arguments, and TemporarilyRefused for an unregistered task.
+        """
+        token = capability.spend(claim.binding.run_id, claim.binding.attempt)
+        target = claim.target
+        assert isinstance(target, TaskTarget), "engines get targets of their kind"
+        task = self._tasks.get(target.task)
+        if task is None:
+            raise TemporarilyRefused(f"task {target.task} is not registered on this worker")
+        run = build_run(claim, token, self._clock.wall_ms())
+        arguments, dropped = accept_arguments(task, target, run)
+        if task.is_async:
+            self._watchdog.start()
+        exits = SubprocessExits(self.calls.is_worker_stopping, self._sentinels, self.calls.count_hangups)
+        return Call(
+            task.bind(run, arguments),
+            run,
+            self.calls,
+            self._clock,
+            Tracker(task.package, exits),
+            receipt=self.receipt_in_advance(claim),
+            is_async=task.is_async,
+            timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
+            expires_at_s=capability.expires_at_s,
+            note=dropped,
+            pool=claim.binding.authority,
+        )
+
+    def _report_blocked(self, culprit: "asyncio.Task[object]", location: str) -> None:
+        """Have the call that owns `culprit` report that it is blocking the event loop at `location`."""
+        for call in self.calls.copy():
+            call.report_if_blocking(culprit, location)
+
+    def reattach(self, _ref: WorkRef) -> None:
+        """Return None: an in-process task dies with its worker."""
+
+    def late_outcome(self, _ref: WorkRef) -> None:
+        """Return None: the result of an interrupted function is lost (see `base.Engine`)."""
+
+    def check_liveness(self, ref: WorkRef) -> Liveness:
+        """Report that the function died with its process. Work that it started elsewhere may continue.
+
+        Without a receipt, report instead that it was provably never called. A call of this process is alive.
+        """
+        if any(each.key == (ref.run_id, ref.attempt) for each in self.calls):
+            return Liveness(f"the task is still running in process {os.getpid()}", alive=True)
+        if ref.execution_id is None:
+            return Liveness("the task was never called: no receipt was stored", alive=False, quiet=True)
+        process = ref.execution_id.removeprefix("process ")
+        cause = ""
+        if process == str(self.oom_kills.killed_pid):
+            cause = (
+                "; it probably ran out of memory: since it last ran, the kernel's out-of-memory killer has killed"
+                " a process in its cgroup"
+            )
+        return Liveness(
+            f"process {process} exited, which stopped the task{cause}; work that the task started in other processes"
+            " or over the network may still be running",
+            alive=False,
+        )
+
+    def has_main_process_exited(self, ref: WorkRef) -> bool:
+        """Check the lock of the worker process that made the call (see `base.ExitWitness`)."""
+        return has_holder_exited(self._data_dir, ref.process_lock)
+
+    def has_disk_space(self) -> bool:
+        """Return whether the data directory has enough free space for more work, and log when that changes."""
+        return self._disk.is_sufficient()
+
+    def read_output(
+        self, _run_id: str, _attempt: int, _stream: StreamName, offset: int, _max_bytes: int, *, back: bool = False
+    ) -> tuple[int, bytes]:
+        """Return nothing: in-process tasks write to the application's log (see `base.HostEngine`)."""
+        return 0 if back else offset, b""
+
+    def output_loss(self, _run_id: str, _attempt: int) -> str:
+        """Return nothing: in-process tasks store no output (see `base.HostEngine`)."""
+        return ""
+
+    def delete_files(self, run_id: str, attempt: int) -> None:
+        """Do nothing: in-process tasks leave no files (see `base.HostEngine`)."""
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """Describe any proof that an earlier incarnation's container has exited (see `base.HostEngine`)."""
+        return proof_of_end(earlier, current)
+
+    def is_cgroup_empty(self, cgroup: str) -> bool:
+        """Return whether an earlier incarnation's cgroup is empty (see `base.HostEngine`)."""
+        return is_empty(cgroup)
+
+
+class Call:
+    """One call of a function: implements `base.Work`.
+
+    Attributes:
+        result: set if the function has finished, and the call has had to wait for tracked work.
+        created_at_s: on the event loop's clock.
+    """
+
+    def __init__(
+        self,
+        function: Callable[[], object],
+        run: Run,
+        calls: "RunningCalls[Call]",
+        clock: Clock,
+        tracker: Tracker,
+        *,
+        receipt: Receipt,
+        is_async: bool,
+        timeout_s: float | None,
+        expires_at_s: float,
+        note: str = "",
+        pool: str = "",
+    ) -> None:
+        """Prepare the call. `observe` starts it; it is in `calls` while any part of it runs.
+
+        Args:
+            note: added to the outcome's evidence.
+        """
+        self.key = run.id, run.attempt
+        self.label = f"task {run.task}, run {run.id}, attempt {run.attempt}"
+        self.pool = pool
+        self.is_stuck = False
+        self.result: Result | None = None
+        self._report_leftovers_at_s = float("inf")
+        self._has_reported_leftovers = self._has_awaited_signal = False
+        self._awaited_signal_s = 0.0
+        self._note = note
+        self.receipt = receipt
+        self._function = function
+        self._run = run
+        self._calls = calls
+        self._clock = clock
+        self._tracker = tracker
+        self._is_async = is_async
+        self._timeout_s = timeout_s
+        self._expires_at_s = expires_at_s
+        self._loop = asyncio.get_running_loop()
+        self.created_at_s = self._loop.time()
+        self._body: asyncio.Task[None] | None = None
+        self._cause: StopCause | None = None
+        self._grace_until_s = float("inf")
+        self._blocked_at = ""
+        self._is_debugged = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_started = False
+        self._next_report: asyncio.Future[Outcome | StillRunning] = self._loop.create_future()
+        self._outcome: Outcome | None = None
+
+    def __str__(self) -> str:
+        """Return `RUN_ID.ATTEMPT`."""
+        return f"{self._run.id}.{self._run.attempt}"
+
+    def stop(self) -> None:
+        """Ask the function to stop, or prevent the call (see `base.Work`)."""
+        if self._cause is StopCause.SHUTDOWN:
+            self._cause, stop_request(self._run).fails_for = StopCause.CANCEL, ""
+        self._request_stop(StopCause.CANCEL)
+
+    def interrupt(self) -> None:
+        """Ask the function to stop because the worker is shutting down (see `base.InterruptibleWork`)."""
+        self._request_stop(StopCause.SHUTDOWN)
+
+    def enter_debugger(self) -> None:
+        """Give up the timeout, and the deadline of any stop request, because a person has paused the task. Thread-safe."""
+        self._is_debugged = True
+
+    def release(self) -> None:
+        """Do nothing: a call holds no resources (see `base.Work`)."""
+
+    async def observe(self) -> Outcome | StillRunning:
+        """Call the function once; return the outcome when it and its tracked work have finished (see `base.Work`).
+
+        A blocking function gets its own thread. At the timeout, the function is asked to stop.
+        """
+        if not self._is_started:
+            self._is_started = True
+            self._start()
+        if self._outcome is not None:
+            return self._outcome
+        report = await self._next_report
+        self._next_report = self._loop.create_future()
+        return report
+
+    def _start(self) -> None:
+        if self._timeout_s is not None and self._cause is None:
+            self._timer = self._loop.call_later(self._timeout_s, self._time_out)
+        context = contextvars.copy_context()
+        context.run(CURRENT_TRACKER.set, self._tracker)
+        if self._is_async:
+            instrumentation.install_on_loop(self._loop)
+            self._calls.add(self)
+            self._body = self._loop.create_task(self._labelled(Call._run_async)(), context=context)
+            if not self._body.done():  # an eager task factory may have run it already
+                self._body.add_done_callback(self._on_cancelled_before_start)
+        else:
+            body = self._labelled(Call._run_blocking)
+            thread = threading.Thread(target=context.run, args=(body,), name=self._run.id, daemon=True)
+            try:
+                thread.start()
+            except RuntimeError as fault:
+                why = f"cannot start a thread for the task: {fault}"
+                self._publish(refused_outcome(why, self._clock.wall_ms(), job_at_fault=False))
+            else:
+                self._calls.add(self)
+
+    def _time_out(self) -> None:
+        if not self._is_debugged:
+            self._request_stop(StopCause.TIMEOUT)
+
+    def _publish(self, outcome: Outcome) -> None:
+        self._outcome = outcome
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._next_report.done():
+            self._next_report.set_result(outcome)
+
+    def _report_unconfirmed_stop(self, cause: StopCause) -> None:
+        """Log where the task is stuck, and report that unless the owner is itself waiting for a cancellation."""
+        if self._is_debugged:
+            return
+        self.is_stuck = True
+        tasks = [*filter(None, [self._body]), *self._tracker.children.copy()]
+        location = stuck_code.locate(self._tracker.busy_threads(), tasks, self._tracker.package)
+        state = f"it is at {location}" if location else f"it waits for {self._tracker.running_work()}"
+        why = f"the task has not stopped {STOP_DEADLINE_S:.0f} s after its {cause.value}; {state}"
+        if self.result is not None:
+            why += f"; {self._describe_wait(self.result)}"
+        fix = 'restart this worker to stop it; set isolation="process" to have it killed in future'
+        _log.error("task_did_not_stop", task=self._run.task, run_id=self._run.id, why=why, fix=fix)
+        if cause is not StopCause.CANCEL and not self._next_report.done():
+            self._next_report.set_result(StillRunning(escape(why)))
+
+    def poll_subprocesses(self) -> None:
+        """Notice the subprocesses that have exited, so that a later shutdown is not blamed for them."""
+        if self._tracker.exits is not None:
+            self._tracker.exits.forget_old_exits()
+
+    def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
+        """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
+        if self._is_debugged:
+            return
+        if culprit is self._body or culprit in self._tracker.children:
+            self._blocked_at = location
+            fix = 'make it a plain def, use asyncio.to_thread, or set isolation="process"'
+            _log.warning("task_blocks_event_loop", task=self._run.task, run_id=self._run.id, location=location, fix=fix)
+
+    def _request_stop(self, cause: StopCause) -> None:
+        """Ask the function to stop and start its grace period. Only the first cause counts.
+
+        Tracks its subprocesses' descendants, sets `run.cancelled` and cancels its asyncio task, if any.
+        """
+        if self._cause is None and self._outcome is None:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_later(STOP_DEADLINE_S, self._report_unconfirmed_stop, cause)
+            self._cause = cause
+            self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S
+            self._tracker.add_descendants()
+            stop_request(self._run).fails_for = "" if cause is StopCause.CANCEL else cause.value
+            stop_request(self._run).reason = cause.value
+            if self._body is None:
+                cancel_blocking(self._run, self._tracker)
+            else:
+                cancel_async(self._body, self._run, self._tracker)
+
+    def _may_start(self) -> bool:
+        """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
+        return self._cause is None and self._clock.mono_s() <= self._expires_at_s
+
+    def _labelled(self, method: "Callable[[Call], T]") -> Callable[[], T]:
+        """Bind a copy of a method that is named after this call, so that a crash dump's stack identifies the run."""
+        return partial(FunctionType(method.__code__.replace(co_name=self.label), method.__globals__), self)
+
+    async def _run_async(self) -> None:
+        """Await the task and its hooks if it may still start; publish the outcome once its background work is done."""
+        result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
+        if self._body is not None:
+            self._body.remove_done_callback(self._on_cancelled_before_start)
+        self._finish_when_idle(result, self._cause)
+
+    def _on_cancelled_before_start(self, _body: "asyncio.Task[None]") -> None:
+        """Finish a call whose asyncio task was cancelled before its first step."""
+        self._finish_when_idle(None, self._cause)
+
+    def _run_blocking(self) -> None:
+        """Run the task and its hooks in this thread if it may still start, then pass the result to the event loop."""
+        self._tracker.threads.add(threading.get_ident())
+        result = call_blocking(self._function, self._run, registered_hooks()) if self._may_start() else None
+        self._tracker.threads.discard(threading.get_ident())
+        try:
+            self._loop.call_soon_threadsafe(self._finish_when_idle, result, self._cause)
+        except RuntimeError:  # the loop is closed; the next incarnation reports the attempt
+            _log.warning("task_ended_after_its_worker", run_id=self._run.id, attempt=self._run.attempt)
+
+    def _finish_when_idle(self, result: Result | None, cause: StopCause | None, poll_s: float = _FIRST_POLL_S) -> None:
+        """Publish the outcome once tracked work has finished. `result` is None if the function was never called.
+
+        Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
+        """
+        exits = self._tracker.exits
+        if result is not None and exits is not None and exits.may_have_been_signalled():
+            if exits.has_shutdown_begun():
+                result = self._blame_shutdown(result)
+            elif (result.succeeded or result.is_listed) and not self._has_awaited_signal:
+                self._awaited_signal_s += _SIGNAL_POLL_S
+                self._has_awaited_signal = self._awaited_signal_s >= exits.signal_wait_s()
+                self._loop.call_later(_SIGNAL_POLL_S, self._finish_when_idle, result, cause)
+                return
+        completed = result is not None and self._ending(result) is Ending.COMPLETED
+        running = self._tracker.close_if_idle(ignore_background=completed)
+        if self._tracker.is_closed:
+            self._calls.finish(self)
+            if not self._next_report.cancelled():  # otherwise nobody observes the call any more
+                self._publish(self._build_outcome(result, cause, running))
+            elif self._timer is not None:
+                self._timer.cancel()
+            return
+        if self._clock.mono_s() >= self._grace_until_s and not completed:
+            self._tracker.cancel_tasks()
+        if poll_s < _MAX_POLL_S <= 2 * poll_s:
+            task, fix = self._run.task, leftover_work.FIX
+            _log.warning("task_work_still_running", task=task, run_id=self._run.id, waiting_for=running, fix=fix)
+        if result is not None:
+            self._note_wait(result, is_lasting=poll_s >= _MAX_POLL_S)
+        self._loop.call_later(poll_s, lambda: self._finish_when_idle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
+
+    def _blame_shutdown(self, result: Result) -> Result:
+        """Record that the task may have returned or raised only because a shutdown's signal killed its subprocess."""
+        if not result.succeeded:
+            return result._replace(was_stopped=True)
+        stop_request(self._run).reached_subprocesses = True
+        self._request_stop(StopCause.SHUTDOWN)
+        return result
+
+    def _note_wait(self, result: Result, *, is_lasting: bool) -> None:
+        """Keep the result, and report the wait once: after a delay, or sooner if this process is about to exit."""
+        if self.result is None:
+            self.result, self._report_leftovers_at_s = result, self._clock.mono_s() + LEFTOVERS_AFTER_S
+        is_exiting = is_lasting and self._calls.is_worker_stopping() and self._cause is not None
+        if not self._has_reported_leftovers and (is_exiting or self._clock.mono_s() >= self._report_leftovers_at_s):
+            self._has_reported_leftovers = True
+            self._calls.report_leftovers(self.key, self._describe_wait(result))
+
+    def _describe_wait(self, result: Result) -> str:
+        evidence = result.evidence if result.called else f"was not called ({result.evidence})"
+        if result.succeeded and not evidence.startswith(("returned", "called")):  # it has only notes, if anything
+            evidence = f"returned ({evidence})" if evidence else "returned"
+        return leftover_work.describe_wait(evidence, one_line(self._tracker.running_work()))
+
+    def _ending(self, result: Result) -> Ending:
+        """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
+        return task_ending(result, saw_stop=self._cause is not None and stop_request(self._run).has_reached_task)
+
+    def _build_outcome(self, result: Result | None, cause: StopCause | None, left_running: str) -> Outcome:
+        """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called.
+
+        Args:
+            cause: the stop request when the function finished. A later one does not change the reason of a failure.
+        """
+        if result is None:
+            refusal = refused_outcome(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
+            return apply_verdict(refusal, "task", Ending.NOT_STARTED, cause)
+        if self._cause is not None:  # otherwise only the task itself can have called `run.cancel`
+            result = result.with_work_of(self._tracker)
+        ending = self._ending(result)
+        cause = self._cause if ending in {Ending.SUCCESS_AFTER_STOP, Ending.WORK_IN_FLIGHT} else cause
+        if self._note:
+            result = result.with_note(self._note)
+        if cause is StopCause.SHUTDOWN and not result.succeeded:
+            result = result.with_note("stopped by a shutdown of its worker")
+        if left_running:
+            result = result.with_note(f"left running: {left_running}")
+        if self._blocked_at:
+            result = result.with_note(f"blocked the event loop at {self._blocked_at}")
+        outcome = task_outcome(result, ending, cause, self._clock.wall_ms())
+        if not result.logged:
+            log_if_failed(self._run, outcome, postponed=result.postponed, idempotent=idempotent_setting(self._run))
+        return outcome

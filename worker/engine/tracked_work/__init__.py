@@ -1,0 +1,1 @@
+"""Follows the work that a task hands to threads, executors and processes."""

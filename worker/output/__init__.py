@@ -1,0 +1,1 @@
+"""Copies job output to the worker's log, and bounds what is stored."""
