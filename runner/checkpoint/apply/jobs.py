@@ -312,7 +312,8 @@ def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
         return OpResult("refused", reason)
     if due_ms != job.due_ms:
         commit.cache.update_schedule(job.spec.schedule_id, watermark_ms=due_ms, revision=commit.revision)
-        commit.tables.execute(_RESCHEDULE, (due_ms, job.spec.schedule_id))  # flushes the watermark for `jobs.by_name`
+        # This also flushes the watermark, for `job_rows.by_name`.
+        commit.tables.execute(_RESCHEDULE, (due_ms, job.spec.schedule_id))
         if commit.has(Feature.CLOCK_REWIND):
             commit.tables.execute(_DELAYED, (None if op.delay_ms is None else commit.now_ms, job.spec.schedule_id))
         track_job(commit, job.spec, due_ms)

@@ -83,7 +83,7 @@ CREATE TABLE queued_events (
     count INTEGER NOT NULL, entries BLOB NOT NULL, PRIMARY KEY (schedule_id, topic)
 ) STRICT, WITHOUT ROWID"""
 
-# Open alerts, stored so that a new owner does not notify them again. See `alerts.py`.
+# Open alerts, stored so that a new owner does not notify them again. See `alerts/open_alerts.py`.
 _TROUBLES: Final = """
 CREATE TABLE troubles (
     kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, names TEXT, needs_resend INTEGER,
@@ -181,7 +181,7 @@ CREATE TABLE skips (
     PRIMARY KEY (schedule_id, first_ms)
 ) STRICT, WITHOUT ROWID"""
 
-# One row for each outstanding run or skip range; see `outstanding.py`. `id` is the run's, or else the schedule's.
+# One row for each outstanding run or skip range; see `outstanding_rows.py`. `id` is the run's, or else the schedule's.
 _OUTSTANDING: Final = """
 CREATE TABLE outstanding (
     at_ms INTEGER NOT NULL, is_run INTEGER NOT NULL, id TEXT NOT NULL,

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.states.outstanding import KEPT, is_outstanding
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.deployment import surplus
 from fencepost.runner.checkpoint.tables.once import period_records
-from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows as outstanding_table
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 
@@ -80,7 +80,7 @@ def _store_verdict(commit: Commit, schedule: Schedule, skip: SkipRange, verdict:
         outstanding_marks.release_skip(commit, schedule, skip)
         return
     # Retention must leave it, because its holder may still end without success.
-    outstanding_table.remove(commit.tables, skip)
+    outstanding_rows.remove(commit.tables, skip)
     commit.cache.put_skip_marks(replace(skip, outstanding_revision=None, retained_from_ms=KEPT))
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
@@ -128,7 +128,7 @@ def _drop_omitted_run(commit: Commit, schedule: Schedule, run: Run, at_ms: int) 
     if (stamp := stamp_of(run)) is not None:
         records = holding_for(commit, run.namespace, stamp).records
         period_records.delete(commit.cache.db, [each for each in records if each.ref == ref_of(run)])
-    outstanding_table.remove(commit.tables, run)
+    outstanding_rows.remove(commit.tables, run)
     delete_runs(commit, schedule, [ExpiredRun(run.run_id, run.state.value, run.digest, at_ms, rows=1)])
     commit.cache.flush_and_clear()  # it may hold the deleted run
     commit.cache.update_schedule(schedule.schedule_id, kept_runs=schedule.kept_runs - 1, revision=commit.revision)

@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.states.once import Verdict
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
 from fencepost.runner.checkpoint.tables.deployment import surplus
-from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows as outstanding_table
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
@@ -88,7 +88,7 @@ def release_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
     """Take back the marks of a stored skip, because another run stands for its work."""
     if skip.retained_from_ms != KEPT:
         return
-    outstanding_table.remove(commit.tables, skip)
+    outstanding_rows.remove(commit.tables, skip)
     _release_skip(commit, schedule, replace(skip, outstanding_revision=None))
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 

@@ -543,7 +543,7 @@ def group_forms(
 def group_without_advice(
     db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
 ) -> OutstandingGroupForm:
-    """Describe a group from its `outstanding.newest`, without the notes and commands, which cost far more."""
+    """Describe a group from its `outstanding_rows.newest`, without the notes and commands, which cost far more."""
     is_job, schedule = group.work.startswith(TASK_PREFIX), queries.schedule_of_record(db, record)
     form = OutstandingGroupForm(
         namespace=group.namespace,

@@ -17,7 +17,7 @@ from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import PausedForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import open_alerts
-from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows as outstanding_table
+from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX, Group
 from fencepost.runner.management.advice.outstanding.outstanding_items import group_forms, group_without_advice
 from fencepost.runner.management.api.outstanding import late_search
@@ -68,7 +68,7 @@ class WorkReader:
                 found += find_of_type(UNHEALTHY, replace(self.status, troubled=troubled), ())
         if pause is not None:
             found += find_of_type(PAUSE_OVERDUE, replace(self.status, paused=[pause]), ())
-        for group in outstanding_table.groups_of_work(db, namespace, subject):
+        for group in outstanding_rows.groups_of_work(db, namespace, subject):
             found += self._outstanding(db, group)
         if self.finds_late_work:
             found += self._late(db, late_search.PossiblyLateWork(namespace, subject))
@@ -85,7 +85,7 @@ class WorkReader:
             return condition
         finding = condition.finding
         work = finding.schedule_id or f"{TASK_PREFIX}{finding.subject}"
-        groups = outstanding_table.groups_of_work(db, finding.namespace, work)
+        groups = outstanding_rows.groups_of_work(db, finding.namespace, work)
         same_stage = (each for each in groups if each.stage == finding.part)
         forms = group_forms(db, same_stage, self.now_ms, self.owner.is_still_running, self.status.cluster_version, {})
         advised = find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=list(forms)), ())
@@ -93,7 +93,7 @@ class WorkReader:
         return next((each for each in advised if each.finding.cause == finding.cause), condition)
 
     def _outstanding(self, db: sqlite3.Connection, group: Group) -> Iterator[Condition]:
-        newest = outstanding_table.newest(db, group)
+        newest = outstanding_rows.newest(db, group)
         assert newest is not None, "a group's total is deleted with its last entry"
         revision, record = newest
         form = group_without_advice(db, group, revision, record, self.now_ms)
@@ -104,7 +104,7 @@ class WorkReader:
                 detail="",
                 shorter_details=tuple,
                 was_late=None if span is None else LateSpan(*span),
-                since_ms=outstanding_table.since_ms(db, group),
+                since_ms=outstanding_rows.since_ms(db, group),
             )
             yield replace(each, finding=finding)
 
