@@ -19,6 +19,7 @@ import fencepost
 IS_052DD86 = Path(fencepost.__file__).with_name("arguments.py").exists()
 HAS_MODELS = Path(fencepost.__file__).with_name("models").exists()
 HAS_CLI_COMMANDS = Path(fencepost.__file__).with_name("cli").joinpath("commands.py").exists()
+HAS_SUBJECT_FOLDERS = Path(fencepost.__file__).with_name("process").joinpath("worker").exists()
 
 
 def load(current, old=None):
@@ -98,8 +99,9 @@ def worker_settings():
     """Yield the variables that configure a worker, and the routes of its probes listener."""
     if importlib.util.find_spec("fencepost.config.worker_variables"):
         yield from (f"worker variable {name}" for name in load("config.worker_variables").OVERRIDES)
-    if importlib.util.find_spec("fencepost.process.worker.worker_probes"):
-        found = re.findall(r'Route\("(\w+)", "(/\S+)"', inspect.getsource(load("process.worker_probes")))
+    probes = "process.worker.worker_probes" if HAS_SUBJECT_FOLDERS else "process.worker_probes"
+    if importlib.util.find_spec(f"fencepost.{probes}"):
+        found = re.findall(r'Route\("(\w+)", "(/\S+)"', inspect.getsource(load(probes)))
         yield from (f"worker route {method} {path}" for method, path in found)
 
 
@@ -188,7 +190,8 @@ def declared():
     yield from (f"exit {code.name}={code.value}" for code in load("errors", "fencepost.faults").Exit)
     yield from configuration()
     yield from routes()
-    metrics = inspect.getsource(load("runner.management.api.metrics", "runner.management.metrics"))
+    module = "runner.management.api.status.metrics" if HAS_SUBJECT_FOLDERS else "runner.management.api.metrics"
+    metrics = inspect.getsource(load(module, "runner.management.metrics"))
     yield from (f"metric {name}" for name in re.findall(r'"(fencepost_\w+)"', metrics))
     if IS_052DD86:
         return

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.recovery.restore import restore
+from tests.support.checkpoint import restore  # the release's own, wherever it keeps that
 from tests.upgrades.replay import Log, replay, save_logs
 
 SCENARIO_MODULES = sorted(path.stem for path in Path(__file__).parent.glob("*scenarios.py"))

@@ -10,7 +10,7 @@ import msgspec
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from tests.support.checkpoint import Restore, restore  # the release's own, wherever it keeps that
 from tests.support.in_memory import InMemory
 
 Step = tuple[Literal["command", "restore"], bytes]

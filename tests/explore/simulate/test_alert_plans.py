@@ -71,13 +71,13 @@ def test_routine_events_page_nobody():
 @pytest.mark.parametrize(
     ("incident", "function", "violation"),
     [
-        ("hang", "checkpoint.tables.stalls.find_stall", "no page"),
-        ("falls_behind", "checkpoint.tables.stalls.find_stall", "no page"),
-        ("relapse", "checkpoint.tables.failures._relapse_ms", "no page"),
-        ("expired_key", "checkpoint.tables.retrying.keeps_failing", "no page"),
-        ("blip", "management.api.schedule_problems._Review._soon_after", "a page without a problem"),
-        ("usual_overlap", "checkpoint.tables.stalls.usual_duration_ms", "a page without a problem"),
-        ("missing_task", "management.api.condition_monitor.find_ending", "an alert outlasts"),
+        ("hang", "checkpoint.tables.schedules.stalls.find_stall", "no page"),
+        ("falls_behind", "checkpoint.tables.schedules.stalls.find_stall", "no page"),
+        ("relapse", "checkpoint.tables.status.failures._relapse_ms", "no page"),
+        ("expired_key", "checkpoint.tables.status.retrying.keeps_failing", "no page"),
+        ("blip", "management.api.status.schedule_problems._Review._soon_after", "a page without a problem"),
+        ("usual_overlap", "checkpoint.tables.schedules.stalls.usual_duration_ms", "a page without a problem"),
+        ("missing_task", "management.api.alerts.condition_monitor.find_ending", "an alert outlasts"),
     ],
 )
 def test_the_invariant_fails_without(incident, function, violation, monkeypatch):

@@ -61,7 +61,7 @@ def test_fixed_seeds_violate_nothing(report_delays_s):
 @pytest.mark.parametrize(
     ("guard", "broken", "fault", "invariant"),
     [
-        ("runner.checkpoint.tables.open_attempts._takes_slot", lambda *_: False, ("loss", 0.3, 5.0), 30),
+        ("runner.checkpoint.tables.runs.open_attempts._takes_slot", lambda *_: False, ("loss", 0.3, 5.0), 30),
         ("worker.admission.abandoned_offers._NO_PERMIT", (), ("kill worker", "worker1", "now", 1, 0.05), 31),
     ],
 )

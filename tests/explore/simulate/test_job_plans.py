@@ -174,8 +174,13 @@ def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, vi
 @pytest.mark.parametrize(
     ("name", "value", "behaviour", "violation"),
     [
-        ("tracking.Tracker.possibly_completed", lambda _: "", "hands off", "completed work was repeated without"),
-        ("tasks.STOP_DEADLINE_S", 10**7, "hangs", "outlasts its timeout, but is Accepted"),
+        (
+            "tracked_work.tracking.Tracker.possibly_completed",
+            lambda _: "",
+            "hands off",
+            "completed work was repeated without",
+        ),
+        ("python_tasks.tasks.STOP_DEADLINE_S", 10**7, "hangs", "outlasts its timeout, but is Accepted"),
     ],
 )
 def test_oracle_detects_the_false_timeouts_of_release_0_3_0(monkeypatch, name, value, behaviour, violation):

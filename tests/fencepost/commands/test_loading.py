@@ -17,7 +17,7 @@ WHOLE = parser()
 SERVER_CODE = {
     *(f"fencepost.cluster.{each}" for each in ("api", "http", "node", "raft", "snapshot", "storage", "transport")),
     *(f"fencepost.runner.{each}" for each in ("admission", "calendar", "checkpoint", "owner", "planning", "workers")),
-    *(f"fencepost.worker.{each}" for each in ("admission", "engine.command", "invocation", "ledger", "worker")),
+    *(f"fencepost.worker.{each}" for each in ("admission", "engine.commands", "invocation", "ledger", "worker")),
     *(f"fencepost.{each}" for each in ("console", "process", "provisioning")),
 }
 """Importing any module of a package also loads the package. Clients share a few other modules with the servers."""

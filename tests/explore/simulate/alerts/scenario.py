@@ -227,7 +227,8 @@ class AlertScenario(Deployment):
         if self._worker.failed.get(work):
             self.do_behave(work, "succeeds")
             self._worker.reruns.add(run_id := self._worker.failed[work].pop(0))
-            await self._require("rerun", {"run_id": run_id})
+            # Each manual run of a plan is work of its own, which a plain rerun would not assume.
+            await self._require("rerun", {"run_id": run_id, "succeeded": True})
 
     async def do_resolve_oldest(self, work):
         if self._worker.failed.get(work):

@@ -13,6 +13,7 @@ from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, Name
 from tests.support.inserted_rows import insert_schedule, spec
 from tests.support.live_management import change, live_cluster
 from tests.support.management import NOW_MS, Voter, cluster, decoded
+from tests.support.step_meter import yielding_after_each_read
 
 TICK: dict[str, Any] = {"namespace": "demo", "name": "tick", "command": {"argv": ["true"]}}
 EVERY = TICK | {"every_s": 60}
@@ -165,7 +166,8 @@ async def test_a_large_body_is_validated_in_slices(monkeypatch: pytest.MonkeyPat
 
     asyncio.get_running_loop().call_soon(beat)
     body = {"schedules": [EVERY | {"name": f"s{n}"} for n in range(100)]}
-    assert (await voter.ask("POST", "/v1/apply", body, **query)).status == 200
+    with yielding_after_each_read(voter.management):
+        assert (await voter.ask("POST", "/v1/apply", body, **query)).status == 200
     assert len(looked) == 100
     assert max(after - before for before, after in pairwise(beats)) <= 1
 
