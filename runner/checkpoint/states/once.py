@@ -57,6 +57,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         role: that of its records; None if it has none. An ordinary permit leaves this to the run's next change, so ask
             `has_had_permit`.
         is_second: it is skipped, and its calendar has another occurrence in the period. It then matches no other run.
+        is_stand_in: an earlier calendar left its time behind. See `apply.once.second_occurrences`.
         is_uncounted: it was skipped for its period, and does not count toward `max_runs` yet.
         verdict: set while it is skipped for its period, or is settled.
         held_by: the run that the verdict rests on. None if the period is free, or is held without a run.
@@ -73,6 +74,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
     force: Force | None = None
     role: Role | None = None
     is_second: bool = False
+    is_stand_in: bool = False
     is_uncounted: bool = False
     verdict: Verdict | None = None
     held_by: str | None = None

@@ -115,6 +115,13 @@ def test_a_month_that_an_edit_leaves_without_a_payday_is_outstanding(edit):
     assert payroll(MONDAY, None, (SATURDAY, 12, "edit", edit)).counts["periods that an edit left without a payday"] == 1
 
 
+def test_a_paid_month_keeps_no_item_of_a_former_calendar():
+    late_shift = {"shift": PREVIOUS, "close": [september(MONDAY)]}
+    edits = late_shift, {"shift": None, "open": [september(MONDAY)]}, {"days": "10"}, {"days": str(TUESDAY)}
+    steps = ((SATURDAY, 9 + index, "edit", edit) for index, edit in enumerate(edits))
+    assert payroll(MONDAY, None, *steps, per="month", has_payslips=True).is_paid("payroll", date(2026, 9, TUESDAY))
+
+
 def test_a_retiming_among_excluded_dates_holds_back_no_later_month():
     holidays = {"close": ["2026-11-25", "2026-11-26"]}  # 25 December is open, and the 26th is a Saturday
     steps = (

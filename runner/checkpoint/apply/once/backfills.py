@@ -3,16 +3,18 @@
 Over a range, `force` lifts only a possible hold. It overrides a known holder only if the request names one occurrence.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import date
 from typing import NamedTuple
 
 from fencepost.models.once import PERIOD_HELD, PERIOD_POSSIBLY_HELD, Once
 from fencepost.runner.checkpoint.apply.once.holders import current_stamp, holding_for, new_stamp
+from fencepost.runner.checkpoint.apply.once.second_occurrences import as_stand_in, precedes_retiming
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import Verdict
 from fencepost.runner.checkpoint.states.once import Holding, Stamp, with_force
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import period_dates
 
@@ -74,6 +76,18 @@ def find_overridden(commit: Commit, schedule: Schedule, chosen: Mapping[int, Ver
 def _period_of(commit: Commit, schedule: Schedule, at_ms: int, verdict: Verdict) -> Period | None:
     record = verdict.record
     return period_of_run(commit, record) if isinstance(record, Run) else period_of_time(commit, schedule, at_ms)
+
+
+def find_stand_ins(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> list[int]:
+    """Return the chosen occurrences that an earlier calendar left behind. Call it before their skips are cleared."""
+    return [at_ms for at_ms, verdict in chosen.items() if precedes_retiming(commit, schedule, verdict.record)]
+
+
+def mark_stand_ins(commit: Commit, schedule: Schedule, times_ms: Iterable[int]) -> None:
+    for at_ms in times_ms:
+        run = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
+        assert isinstance(run, Run), "it was queued a moment ago"
+        commit.cache.put_run(as_stand_in(commit, run))
 
 
 def force_run(commit: Commit, op: Backfill, run_id: str) -> None:

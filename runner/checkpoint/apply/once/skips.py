@@ -8,6 +8,12 @@ from fencepost.models.facts import Fact
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms, offset_of_left_out_s
+from fencepost.runner.checkpoint.apply.once.second_occurrences import (
+    as_stand_in,
+    is_second_occurrence,
+    precedes_retiming,
+    retimed_ms,
+)
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.runs.write_run import insert_run
@@ -15,8 +21,8 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import once as rules
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED, RETIMED, UNKNOWN_TIMES, coverage_of
-from fencepost.runner.checkpoint.states.once import Holding, Judgement, PeriodRecord, Stamp
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED, RETIMED, UNKNOWN_TIMES
+from fencepost.runner.checkpoint.states.once import Holding, Judgement, Stamp
 from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, ChangedPeriod, Commit
@@ -50,6 +56,7 @@ def record_omitted_period(commit: Commit, schedule: Schedule, at_ms: int, utc_of
         utc_offset_s: of that occurrence.
     """
     run = replace(_skipped_run(commit, schedule, at_ms, PERIOD_OMITTED), utc_offset_s=utc_offset_s)
+    run = as_stand_in(commit, run)
     _insert(commit, run, "materialise")
     commit.finished_runs.append(run)
     return run.run_id
@@ -109,11 +116,14 @@ def _replace_settled_ranges(commit: Commit, schedule: Schedule, changed: Changed
 
 def replace_range(commit: Commit, schedule: Schedule, skip: SkipRange) -> Run:
     """Replace a skip range of one occurrence by a run that is skipped for its period, and return that."""
+    is_stand_in = precedes_retiming(commit, schedule, skip)
     commit.cache.drop_skip(skip)
     commit.mark_changed(f"skip:{skip.schedule_id}.{skip.first_ms}")
     commit.cache.update_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
     run = _skipped_run(commit, schedule, skip.first_ms, PERIOD_HELD)
     run = replace(run, utc_offset_s=offset_of_left_out_s(commit, schedule, skip))
+    if is_stand_in:
+        run = as_stand_in(commit, run)
     _insert(commit, run, "materialise")
     return run
 
@@ -123,7 +133,7 @@ def _is_replaceable(commit: Commit, schedule: Schedule, skip: SkipRange, period:
         return False
     if skip.reason in {*DELIBERATE, UNKNOWN_TIMES} or commit.cache.has_run(skip.schedule_id, skip.first_ms):
         return False
-    if skip.reason != RETIMED and skip.first_ms <= min(_retimed_ms(commit, schedule), _declared_ms(schedule)):
+    if skip.reason != RETIMED and skip.first_ms <= min(retimed_ms(commit, schedule), _declared_ms(schedule)):
         return False  # it may be one of several, as of a daily job that has become monthly
     if skip.reason == RESTORED and commit.has(Feature.ONCE_ACROSS_EDITS) and _has_occurrence(commit, schedule, period):
         return False  # it may be the former time of an omitted period, whose date is that of the former zone
@@ -145,7 +155,7 @@ def _judge(commit: Commit, run: Run) -> None:
     if stamp is None or run.state is not RunState.SKIPPED or run.resolution is not None:
         return
     holding = holders.holding_for(commit, run.namespace, stamp).without(run)
-    if stamp.verdict is None and _is_second_occurrence(commit, run, holding):
+    if stamp.verdict is None and is_second_occurrence(commit, run, holding):
         stamp = replace(stamp, is_second=True)
     work = _work_of_skip(commit, run, stamp, holding)
     judgement = holding.judge_skip(work, (stamp.created_under or stamp.once).per, stamp.day)
@@ -179,34 +189,6 @@ def _work_of_skip(commit: Commit, run: Run, stamp: Stamp, holding: Holding) -> s
     if not commit.has(Feature.SETTLED_FAILURES):
         return work
     return next((each.work for each in holding.holders if each.run_id == stamp.held_by), work)
-
-
-def _is_second_occurrence(commit: Commit, run: Run, holding: Holding) -> bool:
-    """Return whether the calendar that gave a run its time gave the period another occurrence, which came first.
-
-    The two were then meant as separate work, or `per` is wrong. Only a person can tell.
-    """
-    if run.scheduled_for_ms is None or run.reason == PERIOD_OMITTED:
-        return False
-    retimed_ms = _retimed_ms(commit, commit.cache.schedule_of(run))
-    if run.scheduled_for_ms <= retimed_ms:
-        return False
-    others = (each for each in holding.records if each.schedule_id == run.schedule_id and each.is_scheduled)
-    rivals = (each for each in others if retimed_ms < each.at_ms != run.scheduled_for_ms)
-    preceding = (each for each in rivals if each.is_holder or each.at_ms < run.scheduled_for_ms)
-    return any(not _was_shifted_before(commit, each, retimed_ms) for each in preceding)
-
-
-def _was_shifted_before(commit: Commit, record: PeriodRecord, retimed_ms: int) -> bool:
-    """Return whether `shift` made a run due under the former times, although it is scheduled for after the retiming."""
-    run = None if record.run_id is None else commit.cache.run(record.run_id)
-    return run is not None and run.moved_ms is not None and run.moved_ms <= retimed_ms
-
-
-def _retimed_ms(commit: Commit, schedule: Schedule) -> int:
-    """Return since when a schedule has had its times, which for a dependant are those of its chain."""
-    root = coverage.root_of(commit.tables, schedule)
-    return max(coverage_of(schedule).retimed_ms, coverage_of(root).retimed_ms)
 
 
 def _declared_ms(schedule: Schedule) -> int:

@@ -80,6 +80,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         return checked
     (schedule, selection), has_coverage = checked, commit.has(Feature.COVERAGE)
     chosen, cause = selection.chosen, Cause(op.operation.principal, "backfill")
+    stand_ins = once_backfills.find_stand_ins(commit, schedule, chosen)
     clear_skips(commit, schedule, chosen, op.slices or (), cause)
     created: list[str] = []
     for at_ms, verdict in chosen.items():
@@ -96,6 +97,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         for run_id, verdict in zip(created, chosen.values(), strict=True):
             _record_overrides(commit, run_id, op, verdict)
+    once_backfills.mark_stand_ins(commit, schedule, stand_ins)
     for run_id in created if op.force else ():
         once_backfills.force_run(commit, op, run_id)
     if created:

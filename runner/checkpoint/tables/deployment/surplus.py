@@ -3,7 +3,7 @@
 The owner counts a period's occurrences when it checks the edit, and the retimed schedule stores the result as a
 `ServedPeriod`. That also applies to its dependants, which share its times. Each schedule's own history then decides.
 No check of the cluster version is needed, because no version before 10 stores such a period, and
-each period says whether it guards work that declares nothing.
+each period says whether it guards work that declares nothing. No version before 12 stores a stand-in.
 """
 
 import sqlite3
@@ -16,10 +16,12 @@ from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, PRUNED, RESTORED, classify_run
+from fencepost.runner.checkpoint.states.once import ref_of, stamp_of
 from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.dependants import predecessors
+from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.schedule_spec import After, ServedPeriod, at_times
@@ -43,8 +45,8 @@ _MANUAL_RUNS: Final = """
     SELECT triggered_ms, run_id FROM runs INDEXED BY runs_triggered
     WHERE schedule_id = ? AND trigger_id IS NOT NULL ORDER BY trigger_id DESC LIMIT ?"""
 _LAST_IN_STATE: Final = """
-    SELECT scheduled_for_ms FROM runs INDEXED BY runs_of_schedule
-    WHERE schedule_id = ? AND state = ? AND scheduled_for_ms < ? ORDER BY run_id DESC LIMIT 1"""
+    SELECT scheduled_for_ms, run_id FROM runs INDEXED BY runs_of_schedule
+    WHERE schedule_id = ? AND state = ? AND scheduled_for_ms < ? ORDER BY run_id DESC LIMIT ?"""
 _UNFINISHED: Final = tuple(state.value for state in RunState if state not in TERMINAL)
 
 
@@ -221,7 +223,22 @@ def _unfinished_upstream_times(db: sqlite3.Connection, schedule: Schedule, befor
     """Yield the latest times for which a dependant waits. It has no record of those."""
     for upstream in _upstreams_of(db, schedule):
         for state in _UNFINISHED:
-            yield from db.execute(_LAST_IN_STATE, (upstream.schedule_id, state, before_ms)).fetchone() or ()
+            rows = db.execute(_LAST_IN_STATE, (upstream.schedule_id, state, before_ms, MAX_RECORDS)).fetchall()
+            for count, (at_ms, run_id) in enumerate(rows, 1):
+                if count == MAX_RECORDS or not _has_lost_its_period(db, run_id):
+                    yield at_ms
+                    break
+
+
+def _has_lost_its_period(db: sqlite3.Connection, run_id: str) -> bool:
+    """Return whether a stand-in will be skipped at its permit, because another run has launched for its period."""
+    run = queries.run(db, run_id)
+    stamp = None if run is None else stamp_of(run)
+    if run is None or stamp is None or not stamp.is_stand_in or stamp.is_guess or stamp.force == "holder":
+        return False
+    records = period_records.within(db, run.namespace, stamp.once.id, stamp.period)
+    launched = {each.ref for each in records if each.role == "launched"}
+    return bool(launched) and ref_of(run) not in launched
 
 
 def _possible_run_times(db: sqlite3.Connection, head: Head, schedule: Schedule, before_ms: int) -> Iterator[int]:

@@ -347,6 +347,15 @@ class Bank:
         self.counts["payroll: excused"] += len(self._excused)
         for item in outstanding:
             self._check_listed(item)
+        self.check_settled(outstanding)
+
+    def check_settled(self, outstanding):
+        """Check that under `once` no item stands only for periods that are paid, whichever of their dates was paid."""
+        for item in outstanding if self.per else ():
+            paid = [each.day for each in self._launches if each.has_succeeded and each.account == item.account]
+            days = self._days_of(item)
+            if days and all(day > self._doubted_until() and self._has_period(day, paid) for day in days):
+                self._report(f"a paid {self.per} is outstanding: {item.account} for {min(days)}")
 
     def _check_vacated(self, listed):
         per = self._history[-1].per

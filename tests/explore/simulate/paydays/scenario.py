@@ -92,6 +92,7 @@ class PaydayScenario(CommandLineScenario):
         await self._let_jobs_finish()
         for row in rows:
             self.oracle.check_made_up(_item_of(row))
+        self.oracle.check_settled(list(map(_item_of, await self.cluster.list_runs(outstanding="true"))))
 
     def _tables(self, terms, names, former_names):
         policy, minutes = self._shape["catch_up"]

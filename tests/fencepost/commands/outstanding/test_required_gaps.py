@@ -1,7 +1,6 @@
 """An edit that leaves a required period without a run makes it outstanding. 25 April 2027 is a Sunday."""
 
 import re
-from contextlib import suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -223,21 +222,55 @@ def test_the_dependant_of_a_month_that_was_paid_by_hand_does_not_claim_that_a_ru
     assert "Work is outstanding after a skip under `once`: hr/payslips" in office.cli("status")
 
 
-@pytest.mark.parametrize("order", [1, -1])
-@pytest.mark.parametrize("pause_s", [0, 60])
-def test_two_items_of_one_month_pay_it_once(office, order, pause_s):
+def edit_on_friday(office, edits, **dependant):
+    """Apply payrolls under `once`, each given as its day, with an `s` if it has `shift`."""
     once = {"id": "payroll", "per": "month"}
-    office.deploy(payroll(25, once=once), payslips("payroll"))
+    office.deploy(payroll(25, once=once), payslips("payroll", **dependant))
     live_until_friday_noon(office)
-    for day in (25, 28, 24):
-        office.deploy(payroll(day, once=once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    for edit in edits.split():
+        keys = ON_BUSINESS_DAYS if edit.endswith("s") else {}
+        office.deploy(payroll(edit.removesuffix("s"), once=once, **keys), payslips("payroll", **dependant))
+
+
+EITHER_DEPENDANT = pytest.mark.parametrize(
+    "dependant", [{}, {"once": {"id": "payslips", "per": "month"}}], ids=["plain", "once"]
+)
+PAID_ONCE = ({"pay": [4], "report": [4]}, [])
+
+
+@EITHER_DEPENDANT
+@pytest.mark.parametrize("edits", ["25s 28s 24s", "10 12"])
+@pytest.mark.parametrize("chosen", [(0,), (1,), (0, 1), (1, 0)], ids=str)
+def test_either_or_both_of_two_items_pay_their_month_once_and_leave_nothing(office, edits, chosen, dependant):
+    edit_on_friday(office, edits, **dependant)
     office.live_until(4, 30)
-    first, second = re.findall(r"fencepost ((?:rerun|backfill) .* --as-of \w+)", office.cli("runs --outstanding"))[
-        ::order
-    ]
-    office.cli(first)
-    office.client.advance(pause_s)
-    with suppress(AssertionError):  # the command may be refused, or its run skipped
-        office.cli(second)
+    commands = re.findall(r"fencepost ((?:rerun|backfill) .*) --as-of", office.cli("runs --outstanding"))
+    for index in chosen:
+        office.cli(commands[index])
     office.live_until(5, 2)
-    assert office.done == {"pay": [4], "report": [4]}
+    assert (office.done, office.outstanding()) == PAID_ONCE
+
+
+@EITHER_DEPENDANT
+@pytest.mark.parametrize("is_run_first", [False, True])
+def test_an_item_of_a_late_shift_and_a_later_day_pay_their_month_once_and_leave_nothing(
+    office, is_run_first, dependant
+):
+    edit_on_friday(office, "25s 25 10 28", **dependant)
+    office.live_until(4, 26)
+    if is_run_first:
+        run_first_item(office)
+    office.live_until(5, 2)
+    assert (office.done, office.outstanding()) == PAID_ONCE
+
+
+def test_other_work_stays_outstanding_after_the_item_of_a_late_shift_has_taken_its_month(office):
+    edit_on_friday(office, "25s 25 10 28")
+    office.live_until(4, 26)
+    run_first_item(office)
+    office.live_until(4, 27)
+    bonus = payroll(28, once={"id": "payroll", "per": "month"}, call={"task": "pay", "args": {"bonus": 1}})
+    office.deploy(bonus, payslips("payroll"))
+    office.live_until(5, 2)
+    assert office.done["pay"] == [4]
+    assert ("payroll", "period_held") in office.outstanding()
