@@ -4,13 +4,14 @@ VENV := .venv
 READY := $(VENV)/.ready
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-# The supported versions after the gate's. Each is a part, because a journal records a test only once.
-OTHER_PYTHONS := python3.12 python3.13 python3.14 python3.15
+# The supported versions before the gate's. Each is a part, because a journal records a test only once.
+OTHER_PYTHONS := python3.11 python3.12 python3.13 python3.14
 # A release needs these parts. The others look for new faults or nearly repeat the gate, in .github/workflows/search.yml.
 RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) lowest-quick model mutants
 PARTS := $(RELEASE_PARTS) storms seeds pairs soak newest python lowest
 PART ?= $(PARTS)
-NEWEST_PYTHON ?= /opt/python3.15/bin/python
+# Debian's, on which the Debian package runs.
+OLDEST_PYTHON ?= /usr/bin/python3
 HELM ?= $(or $(wildcard /opt/kubernetes/bin/helm),helm)
 VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -75,7 +76,7 @@ $(VENV)/host: $(READY) tests/host.txt
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --target $@ $(HOST_PACKAGES)
 	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@/oldest asgiref==3.8.1
-	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
+	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.2
 	@touch $@
 
 test-dependencies: $(VENV)/host $(VENV)/docs/.ready
@@ -92,16 +93,18 @@ extended-exclusive: $(VENV)/host
 	$(HOST_PYTEST) --tier exclusive -n 1
 
 extended-python:
-	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }
-	$(MAKE) test-python-only test-engines PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
+	$(MAKE) test-python-only test-engines PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
 
-$(addprefix extended-,$(OTHER_PYTHONS)): extended-%:
+extended-python3.11:
+	$(MAKE) --keep-going test test-engines PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
+
+$(addprefix extended-,$(filter-out python3.11,$(OTHER_PYTHONS))): extended-%:
 	@test -x /opt/$*/bin/python || { echo "/opt/$*/bin/python is missing: run .ci/install --extended" >&2; exit 1; }
 	$(MAKE) --keep-going test test-engines PYTHON=/opt/$*/bin/python VENV=$(VENV)/$*
 
-# The lowest version that pyproject.toml allows of each dependency, in an environment of its own.
+# The lowest version that pyproject.toml allows of each dependency, on the oldest Python, for which those were built.
 lowest-environment:
-	$(MAKE) $(VENV)/lowest/.ready VENV=$(VENV)/lowest
+	$(MAKE) $(VENV)/lowest/.ready PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/lowest
 	$(VENV)/lowest/bin/python -m tests.project.lowest_versions > $(VENV)/lowest/pins.txt
 	$(VENV)/lowest/bin/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/lowest/pins.txt
 
@@ -155,7 +158,7 @@ option = $(if $(filter command line,$(origin $2)),$1 $($2))
 release-check:
 	$(if $(call option,set,FRESH_SEEDS),$(error The release check has fixed seeds. Use: make test-extended PART=seeds FRESH_SEEDS=$(FRESH_SEEDS)))
 	@.ci/install --extended
-	@$(MAKE) --no-print-directory test-dependencies PYTHON=/usr/bin/python3
+	@$(MAKE) --no-print-directory test-dependencies PYTHON=$$(.ci/python)
 	@$(VENV)/bin/python -m tests.release.check $(RELEASE_PARTS) $(call option,--only,PART) $(call option,--without,WITHOUT)
 
 release-report: $(READY)
@@ -177,7 +180,7 @@ generate: $(READY)
 	@$(VENV)/bin/python -m tests.project.design_tables
 	@FENCEPOST_REWRITE_SCREENS=1 $(TEST_ENV) $(VENV)/bin/python -m pytest -q $(NO_PLUGINS) tests/fencepost/cli/test_screens.py
 
-# The generator has an environment of its own.
+# The generator has an environment of its own. Its lock file is for the Python in .python-version.
 $(VENV)/docs/.ready: deploy/manual/requirements.lock | $(READY)
 	@$(PYTHON) -m venv --clear $(@D)
 	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r $<
@@ -259,9 +262,12 @@ storm: $(READY)
 bench: $(READY)
 	$(VENV)/bin/python -m bench $(BENCH)
 
+# The product's lock file must install on every supported Python, so the oldest resolves it.
 lock: $(READY)
+	$(OLDEST_PYTHON) -m venv $(VENV)/lock
+	$(VENV)/lock/bin/python -m pip install --quiet pip-tools
 	$(VENV)/bin/python -m pip install --quiet pip-tools
-	$(VENV)/bin/pip-compile $(LOCK_FLAGS) --extra dev --extra kubernetes --extra mcp --output-file requirements.lock pyproject.toml
+	$(VENV)/lock/bin/pip-compile $(LOCK_FLAGS) --extra dev --extra kubernetes --extra mcp --output-file requirements.lock pyproject.toml
 	$(VENV)/bin/pip-compile $(LOCK_FLAGS) --output-file deploy/manual/requirements.lock deploy/manual/requirements.in
 
 clean:

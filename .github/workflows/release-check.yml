@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         part:
-          [gate, host, exhaustive, exclusive, vm, python3.12, python3.13, python3.14, python3.15, lowest-quick, model, mutants]
+          [gate, host, exhaustive, exclusive, vm, python3.11, python3.12, python3.13, python3.14, lowest-quick, model, mutants]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The tests need root on Debian 12, and create namespaces and mounts.

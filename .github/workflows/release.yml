@@ -37,9 +37,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - name: Install the project's Python
+        run: .ci/install --build-tools
       - name: Install Helm
         run: micromamba create --yes --quiet --prefix /opt/helm --override-channels --channel conda-forge kubernetes-helm=4
-      - run: make dist HELM=/opt/helm/bin/helm
+      - run: make dist PYTHON="$(.ci/python)" HELM=/opt/helm/bin/helm
       - run: make test-dist
       - uses: actions/upload-artifact@v7
         with:

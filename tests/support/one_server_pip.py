@@ -70,10 +70,9 @@ chown -R shop /srv/shop
 
 def pack_downloads(folder):
     """Return a tar file with this checkout as `fencepost`, and the pinned wheels that the host needs as `wheels`."""
-    pins = {}
-    for name in ("tests/host.txt", "requirements.lock"):
-        pins.update(re.findall(r"(?m)^([\w.-]+)==(\S+)", (ROOT / name).read_text()))
-    (folder / "pins.txt").write_text("".join(f"{name}=={version}\n" for name, version in pins.items()))
+    texts = [(ROOT / name).read_text() for name in ("tests/host.txt", "requirements.lock")]
+    pins = re.findall(r"(?m)^[\w.-]+==[^\\\n]+", "".join(texts))  # with their markers, and without hashes
+    (folder / "pins.txt").write_text("\n".join(pins))
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     needed = [*project["build-system"]["requires"], *project["project"]["dependencies"], *PROJECTS, *WEB_SERVERS]
     pip = [sys.executable, "-m", "pip", "--quiet", "--python", "/usr/bin/python3"]  # the hosts run Debian's Python
