@@ -9095,6 +9095,9 @@ components:
         skips:
           description: the time of its coming occurrence, which will be skipped; omitted if there is none.
           type: string
+        outstanding:
+          description: the time of its past occurrence, if that is outstanding after an undo; otherwise omitted.
+          type: string
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object

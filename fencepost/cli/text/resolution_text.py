@@ -56,6 +56,8 @@ def _period_lines(result: PeriodResolved) -> Iterator[Part]:
     yield f"period: {result.period}"
     if result.skips:
         yield f"will be skipped: the occurrence due {result.skips}"
+    if result.outstanding:
+        yield f"now outstanding: the occurrence due {result.outstanding}; see `fencepost runs --outstanding`"
     if result.changed or result.left:
         yield from _range_lines(result, "changed", "left")
     for run_id in result.manual_runs:

@@ -68,8 +68,10 @@ def describe_range(result: RangeResolved) -> str:
 
 
 def describe_period(result: PeriodResolved) -> str:
-    skips = f"The occurrence due {result.skips} will be skipped." if result.skips else ""
-    return f"{skips} {describe_range(result) if result.changed or result.left else ''}".strip()
+    effect = f"The occurrence due {result.skips} will be skipped." if result.skips else ""
+    if result.outstanding:
+        effect = f"The occurrence due {result.outstanding} is now outstanding."
+    return f"{effect} {describe_range(result) if result.changed or result.left else ''}".strip()
 
 
 def describe_empty_range(result: RangeResolved) -> str:

@@ -184,11 +184,13 @@ class PeriodResolved(RangeResolved, kw_only=True):
     Attributes:
         manual_runs: the period's manual runs whose resolution was stored or removed.
         skips: the time of its coming occurrence, which will be skipped; omitted if there is none.
+        outstanding: the time of its past occurrence, if that is outstanding after an undo; otherwise omitted.
     """
 
     period: str
     manual_runs: list[str]
     skips: str | UnsetType = UNSET
+    outstanding: str | UnsetType = UNSET
 
 
 RESOLVE_PERIOD: Final = Mutation("/v1/resolve/period", ResolvePeriodBody, PeriodResolved, Subject.SCHEDULE)

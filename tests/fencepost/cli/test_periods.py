@@ -252,7 +252,8 @@ async def test_an_undo_makes_a_period_outstanding_after_its_skip_was_pruned():
     site.occurrence(0)
     site.prune(after_ms=40 * DAY * MINUTE_MS)
     assert not site.run_ids()
-    await site.printed(f"resolve demo/payout --period {site.date(0)} --undo --because bounced")
+    printed = await site.printed(f"resolve demo/payout --period {site.date(0)} --undo --because bounced")
+    assert "now outstanding: the occurrence due" in printed
     (skip,) = site.run_ids()
     assert len(await site.items()) == 1
     await site.printed(f"rerun {skip}")

@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states import resolution as resolutions
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, coverage_of
 from fencepost.runner.checkpoint.states.once import PeriodRecord, resolution_ref
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.once import period_records
@@ -94,6 +95,10 @@ def resolve_period(commit: Commit, op: ResolvePeriod) -> OpResult:
     after_change(commit, schedule, changed)
     if op.outcome == UNDO and op.passed_ms is not None:
         _record_unpaid(commit, schedule, selection.once, op, op.passed_ms)
+        skips.judge_skips(commit)  # now, so that the reply has the verdict
+        record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, op.passed_ms)
+        if record is not None and is_outstanding(record):
+            report["outstanding"] = format_timestamp(op.passed_ms)
     if op.outcome != UNDO and op.coming_ms is not None:
         report["skips"] = format_timestamp(op.coming_ms)
     return OpResult("done", detail=report)

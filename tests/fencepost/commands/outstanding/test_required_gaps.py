@@ -274,3 +274,16 @@ def test_other_work_stays_outstanding_after_the_item_of_a_late_shift_has_taken_i
     office.live_until(5, 2)
     assert office.done["pay"] == [4]
     assert ("payroll", "period_held") in office.outstanding()
+
+
+@pytest.mark.parametrize(
+    ("resolved_on", "undone_on", "items"), [(2, 5, 0), (2, 12, 1), (11, 12, 0)], ids=["to come", "passed", "paid"]
+)
+def test_an_undo_reports_whether_the_period_has_become_outstanding(office, resolved_on, undone_on, items):
+    office.deploy(payroll(10, once={"id": "payroll", "per": "month"}))
+    office.live_until(4, resolved_on)
+    office.cli("resolve hr/payroll --period 2027-04 --done --because transfer")
+    office.live_until(4, undone_on)
+    printed = office.cli("resolve hr/payroll --period 2027-04 --undo --because bounced")
+    assert printed.count("now outstanding: the occurrence due 2027-04-10T09:00:00Z") == items
+    assert len(office.outstanding()) == items
