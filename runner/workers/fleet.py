@@ -49,7 +49,7 @@ class Fleet:
     def diagnose(self, target: Target | None, pool: str, namespace: str) -> TargetProblem | None:
         """Return why some or all workers cannot run a target, or None. Without a target, check only the pool."""
         used = frozenset[str]() if target is None else extensions_of(target)
-        key = (pool, namespace, used, *(() if target is None else self._requirements(target)))
+        key: tuple[Hashable, ...] = (pool, namespace, used, *(() if target is None else self._requirements(target)))
         if key not in self._problems:
             problem = self._diagnose_among(self._distinct, target, used, pool, namespace)
             if problem is not None and self._distinct is not self._connected:  # others may not be drained, or be named
@@ -131,9 +131,8 @@ class Fleet:
         if isinstance(target, TaskTarget):
             yield from (target.task, target.base64_args)
             with_choices = self._parameters_with_choices(target.task)
-            yield from (
-                (name, repr(each) if name in with_choices else type(each)) for name, each in target.args.items()
-            )
+            for name, each in target.args.items():
+                yield name, repr(each) if name in with_choices else type(each).__name__
 
     def _parameters_with_choices(self, task: str) -> set[str]:
         if task not in self._with_choices:

@@ -54,7 +54,8 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
     simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger_body(spec.trigger)
-    shared = {name: getattr(spec, name) for name in _SHARED_FIELDS} | {
+    shared: dict[str, Any] = {name: getattr(spec, name) for name in _SHARED_FIELDS}
+    shared |= {
         TARGET_KINDS[kind_of(spec.target)].file_key: spec.target,
         "retry": retry_body(spec.retry),
         "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),

@@ -100,7 +100,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
     while entered:
         manager = entered.pop()
         try:
-            if hasattr(manager, "__aenter__"):
+            if hasattr(manager, "__aexit__"):
                 await manager.__aexit__(*exc_info)
             else:
                 manager.__exit__(*exc_info)

@@ -4,7 +4,7 @@ import sys
 import traceback
 from contextlib import suppress
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 from fencepost.worker.engine.python_tasks.integrations import optional
 
@@ -75,5 +75,5 @@ def _without_input(error: Any) -> BaseException:  # noqa: ANN401 - pydantic is o
         problems = [
             {"type": custom(each["type"], each["msg"]), "loc": each["loc"], "input": None} for each in error.errors()
         ]
-        hidden = error.from_exception_data(error.title, problems, hide_input=True)
+        hidden = cast("BaseException", error.from_exception_data(error.title, problems, hide_input=True))
     return hidden  # noqa: RET504 - `optional` may have skipped the second assignment
