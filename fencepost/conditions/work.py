@@ -265,7 +265,7 @@ def _quota(status: StatusForm) -> Iterator[Finding]:
 @catalog.define(
     "job_ids_forgotten",
     "info",
-    subject="",
+    subject="namespace",
     cause="A namespace has forgotten the IDs of its oldest removed jobs before their 400 days, so those jobs can run again.",
     next_step=(
         "Move jobs whose IDs need no protection to another namespace, or give them a `retention` under 7 days."
