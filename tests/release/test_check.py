@@ -245,12 +245,13 @@ def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
     assert searched == ["storms", "seeds", "pairs", "soak", "newest", "python", "lowest"]
     assert job_of("release-check.yml")["strategy"]["matrix"]["part"] == ["gate", *checked]
-    pythons = [f"python{version}" for version in supported_pythons()[1:]]  # the gate has the oldest
+    pythons = [f"python{version}" for version in supported_pythons()[:-1]]  # the gate has the newest
     assert sorted(checked + searched) == sorted([*EXTENDED, *pythons, "python", "lowest", "lowest-quick", "newest"])
 
 
 def test_each_supported_python_has_a_job():
     assert job_of("python.yml")["strategy"]["matrix"]["python"] == supported_pythons()
+    assert (ROOT / ".python-version").read_text().strip() == supported_pythons()[-1]
 
 
 @pytest.mark.parametrize("workflow", ["ci.yml", "release-check.yml", "search.yml"])

@@ -152,9 +152,14 @@ HANDOFFS = {
 SLOW_HANDOFFS = ("process_pool", "open_multiprocessing_pool")
 
 
-async def outcome_after_release(job, call, outcome):
+_DEFER_CANCELLATION = (HANDOFFS["anyio"], HANDOFFS["starlette"])
+"""From anyio 4.17, the function itself waits for these threads when it is cancelled."""
+
+
+async def outcome_after_release(job, call, outcome, *, defers_cancellation=False):
     """Check that the attempt is still open after its function finished, then release the job."""
-    await until(lambda: job.started.exists() and call._body.done())
+    await until(job.started.exists)
+    await until(call._body.cancelling if defers_cancellation else call._body.done)
     done, _ = await asyncio.wait([outcome], timeout=0.02)
     job.release.touch()
     result = await asyncio.wait_for(outcome, 30)
@@ -173,7 +178,7 @@ async def cancel_during(folder, job, handoff):
     call, outcome = await start(folder, work)
     await until(lambda: job.started.exists() and (handoff not in SPAWNS or hasattr(job, "process")))
     call.stop()
-    return await outcome_after_release(job, call, outcome)
+    return await outcome_after_release(job, call, outcome, defers_cancellation=handoff in _DEFER_CANCELLATION)
 
 
 SPAWNS = (asyncio_subprocess, killed_shell)

@@ -1,7 +1,6 @@
 """Lists the groups of a task or schedule by the page, if there are too many to ask about them in turn."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from os.path import commonprefix
 from typing import Final
 
 from fencepost.cli.output import Bad, Table, Verbatim
@@ -56,12 +55,16 @@ def _label(run: DecisionForm) -> str:
     return shorten(run.job_id or f"{run.schedule}, due {run.at}")
 
 
+def _common_start(text: str, other: str) -> str:
+    differences = (index for index, (one, another) in enumerate(zip(text, other, strict=False)) if one != another)
+    return text[: next(differences, len(other))]
+
+
 def _excerpt(error: str, errors: Iterable[str]) -> str:
     """Shorten an error to its first word, and the place where it departs from the most similar of the others."""
     if len(error) <= EXCERPT_CHARS:
         return printable(error)
-    prefixes = (commonprefix([error, each]) for each in errors if each != error)  # noqa: RUF071 -- these are no paths
-    shared = max(prefixes, key=len, default="")
+    shared = max((_common_start(error, each) for each in errors if each != error), key=len, default="")
     head = f"{error.partition(' ')[0][: EXCERPT_CHARS // 2]} ... "
     room = EXCERPT_CHARS - len(head)
     if len(shared) < room:
