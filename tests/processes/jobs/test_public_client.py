@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import fencepost
-from fencepost.client.application import operations
+from fencepost.client.application.operations import base
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster
 
 pytestmark = pytest.mark.processes
@@ -42,7 +42,7 @@ def test_the_example_charges_a_repeated_order_once_and_a_cancelled_one_never(fol
 
 
 def test_schedule_operations(folder, monkeypatch):
-    monkeypatch.setattr(operations, "PAGE_ROWS", 2)
+    monkeypatch.setattr(base, "PAGE_ROWS", 2)
     with fencepost.Client.from_config(folder / "operator.toml") as client:
         created = client.put_schedule("shop/fee", task="not.registered", every=timedelta(days=1))
         assert client.cancel(cancelled := client.trigger("shop/fee").run_id).state == "Cancelled"

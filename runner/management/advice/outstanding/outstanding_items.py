@@ -532,19 +532,25 @@ def group_forms(
         if (newest := outstanding_rows.newest(db, group)) is None:
             continue
         revision, record = newest
-        form = group_without_advice(db, group, revision, record, now_ms)
-        first = outstanding_rows.first_of_work(db, group)
-        since = _shifted_time(db, queries.schedule_of_record(db, first), first) or format_timestamp(
-            outstanding_rows.key_of(first).at_ms
-        )
-        yield replace(form, latest=describe(db, record, is_running, version, upstreams), since=since)
+        commit = Commit.read_only(db, 0, version)
+        (schedule,) = commit.cache.load_schedules([record.schedule_id])
+        form = _group_form(db, schedule, group, revision, record, now_ms)
+        first = outstanding_rows.first_of_work(db, group)  # of the same schedule, unless it is a job's run
+        since = _shifted_time(db, schedule, first) or format_timestamp(outstanding_rows.key_of(first).at_ms)
+        yield replace(form, latest=describe_cached(commit, record, is_running, upstreams), since=since)
 
 
 def group_without_advice(
     db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
 ) -> OutstandingGroupForm:
     """Describe a group from its `outstanding_rows.newest`, without the notes and commands, which cost far more."""
-    is_job, schedule = group.work.startswith(TASK_PREFIX), queries.schedule_of_record(db, record)
+    return _group_form(db, queries.schedule_of_record(db, record), group, revision, record, now_ms)
+
+
+def _group_form(
+    db: sqlite3.Connection, schedule: Schedule, group: Group, revision: int, record: Run | SkipRange, now_ms: int
+) -> OutstandingGroupForm:
+    is_job = group.work.startswith(TASK_PREFIX)
     form = OutstandingGroupForm(
         namespace=group.namespace,
         name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
