@@ -35,6 +35,7 @@ class RealNode(ApiClient):
     def up(self):
         self.control("up")
         self._tls = ssl.create_default_context(cafile=self.certificate)
+        self._tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # this CA has no key usage, like those of older clusters
         self.kubectl("create", "serviceaccount", "admin")
         self.kubectl(
             "create", "clusterrolebinding", "admin", "--clusterrole=cluster-admin", "--serviceaccount=default:admin"

@@ -100,12 +100,13 @@ def test_a_tasks_log_lines_and_traceback_are_printed_once(project):
 
 
 SLOW_SHOP = """
-import contextlib, pathlib, time
+import contextlib, os, pathlib, time
 import fencepost, structlog
 
 log = structlog.get_logger()
 log.info("loaded")
-print("rich tracebacks:", structlog.dev.rich is not None, flush=True)
+# One write, because the worker's log thread may write "loaded" between the parts of an unbuffered `print`.
+os.write(1, f"rich tracebacks: {structlog.dev.rich is not None}\\n".encode())
 
 @fencepost.lifespan
 @contextlib.contextmanager
