@@ -305,6 +305,7 @@ async def resolved_instalment() -> Rig:
         site.skip(minute, minute, name="rent")
         period = {"namespace": "demo", "name": "rent", "period": site.at(minute)[:10], "outcome": "done"}
         await at.ask(200, "POST /v1/resolve/period?because=paid", period, key=site.key())
+        await at.ask(200, "POST /v1/resolve/period?because=bounced", period | {"outcome": "undo"}, key=site.key())
     return at
 
 

@@ -36,7 +36,7 @@ def _has_former_time(commit: Commit, record: PeriodRecord, since_ms: int) -> boo
     if run is None:
         return False
     was_due_before = run.moved_ms is not None and run.moved_ms <= since_ms
-    was_created_before = run.created_ms <= since_ms and commit.has(Feature.ONCE_ACROSS_EDITS)
+    was_created_before = run.created_ms < since_ms and commit.has(Feature.ONCE_ACROSS_EDITS)
     return was_due_before or was_created_before or _is_stand_in(commit, run)
 
 
