@@ -1,4 +1,4 @@
-"""Every mutant still applies to the current code. Running them all is too slow for the gate."""
+"""Every mutant breaks a stated rule and still applies to the code. Running them all is too slow for the gate."""
 
 import ast
 import re
@@ -11,6 +11,21 @@ FAULTS = read_faults("cluster")
 PRODUCT = read_faults("product")
 SCRIPTS = ROOT / "tests" / "explore" / "raft_faults" / "hazards"
 HAZARDS = range(1, 25)  # as the audit numbers them
+
+
+def numbered_items(page: str) -> list[str]:
+    return re.findall(r"(?m)^(\d+)\. ", (ROOT / page).read_text())
+
+
+STATED = {
+    *(f"invariant {number}" for number in numbered_items("tests/invariants.md")),
+    *(f"guarantee {number}" for number in numbered_items("docs/internals/guarantees.md")),
+    *(f"hazard {number}" for number in HAZARDS),
+}
+
+
+def test_every_mutant_breaks_a_stated_invariant_guarantee_or_hazard() -> None:
+    assert {fault.name: fault.breaks for fault in (*FAULTS, *PRODUCT) if fault.breaks not in STATED} == {}
 
 
 @pytest.mark.parametrize("fault", [*FAULTS, *PRODUCT], ids=lambda fault: fault.name)
@@ -34,11 +49,7 @@ def test_every_hazard_has_a_design_row_tests_and_mutants(number: int) -> None:
     (named,) = re.findall(rf"^\| {number} [^|]+\|[^|]+\|[^|]+\| `(test_\w+)` \|$", design, re.MULTILINE)
     script = (SCRIPTS / f"{named}.py").read_text()
     assert re.search(rf"def test_hazard_{number:02}_\w+?_ours_", script)
-    assert [fault for fault in FAULTS if fault.story == number]
-
-
-def test_mutants_name_only_audited_hazards() -> None:
-    assert {fault.story for fault in FAULTS} - {None} == set(HAZARDS)
+    assert [fault for fault in FAULTS if fault.breaks == f"hazard {number}"]
 
 
 def test_enough_product_mutants_exist_and_are_covered_by_the_simulator() -> None:

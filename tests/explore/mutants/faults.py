@@ -38,19 +38,20 @@ class Fault:
     """A mutant: the removal of one guard.
 
     Attributes:
-        story: the audited Raft hazard that the guard closes.
+        breaks: the `invariant N`, `guarantee N` or `hazard N` that fails without the guard.
         edits: usually one; several where redundant guards must all be removed.
         walk: the walk of the exhaustive search that must find a violation.
+        plans: the kind of plans that the simulator draws.
         seed: a simulator seed to try first.
         left: why the simulator cannot find the mutant; None if it must.
         test: a file or `file::function` below `tests/` that must fail.
     """
 
-    hazard: str
     name: str
-    story: int | None
+    breaks: str
     edits: tuple[Edit, ...]
     walk: str | None = None
+    plans: str = "faults"
     seed: int | None = None
     left: str | None = None
     test: str | None = None
@@ -63,18 +64,18 @@ def read_faults(package: str) -> list[Fault]:
 
 def _fault(
     *,
-    hazard: str,
     name: str,
-    story: int | None = None,
+    breaks: str,
     also: Sequence[Mapping[str, str]] = (),
     walk: str | None = None,
+    plans: str = "faults",
     seed: int | None = None,
     left: str | None = None,
     test: str | None = None,
     **edit: str,
 ) -> Fault:
     """Build a mutant from one `[[fault]]` table."""
-    return Fault(hazard, name, story, tuple(Edit(**each) for each in (edit, *also)), walk, seed, left, test)
+    return Fault(name, breaks, tuple(Edit(**each) for each in (edit, *also)), walk, plans, seed, left, test)
 
 
 def misfits(fault: Fault) -> list[str]:

@@ -50,10 +50,8 @@ def checks(package: str, fault: Fault) -> Iterator[Check]:
         yield Check("search", ("tests.explore.search", fault.walk, "--first", "--jobs=1"), r"^  (\S.*)")
     if package == "product" and fault.left is None:
         known = () if fault.seed is None else (str(fault.seed),)
-        kind = "adoption" if fault.hazard == "adoption" else "faults"
-        yield Check(
-            "simulator", ("tests.explore.mutants.hunt", kind, str(SEEDS), SIMULATOR_CPU_S, *known), r"^(seed .*)"
-        )
+        command = ("tests.explore.mutants.hunt", fault.plans, str(SEEDS), SIMULATOR_CPU_S, *known)
+        yield Check("simulator", command, r"^(seed .*)")
 
 
 def run_mutant(package: str, fault: Fault, checkout: Checkout, *, every_check: bool = False) -> Verdict:
@@ -85,14 +83,16 @@ def _run_check(check: Check, fault: Fault, checkout: Checkout) -> Verdict:
 
 
 def _matches(word: str, fault: Fault) -> bool:
-    """Return whether `word` is a mutant's hazard number, or else part of its hazard or name."""
-    return int(word) == fault.story if word.isdigit() else word in f"{fault.hazard} {fault.name}"
+    """Return whether `word` is what a mutant breaks, the number of its hazard, or part of its name."""
+    if word.isdigit():
+        return fault.breaks == f"hazard {int(word)}"
+    return word == fault.breaks or word in fault.name
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.explore.mutants.run", description=__doc__)
     parser.add_argument("package", choices=("cluster", "product"))
-    parser.add_argument("words", nargs="*", help="select mutants by name, hazard or hazard number")
+    parser.add_argument("words", nargs="*", help="select mutants by name, by hazard number, or as in 'invariant 8'")
     parser.add_argument("--every-check", action="store_true", help="also require the search and the simulator to kill")
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
     options = parser.parse_intermixed_args()
@@ -110,7 +110,7 @@ def main() -> int:
     with ExitStack() as checkouts, ThreadPoolExecutor(options.jobs) as pool:
         for fault, verdict in zip(faults, pool.map(run, faults), strict=True):
             killed += verdict.killed
-            print(f"{fault.hazard:<11} {fault.name:<60} {verdict.detail}", flush=True)
+            print(f"{fault.breaks:<12} {fault.name:<60} {verdict.detail}", flush=True)
     print(f"{killed} of {len(faults)} mutants killed")
     return 0 if killed == len(faults) else 1
 

@@ -13,9 +13,8 @@ pytestmark = [pytest.mark.exhaustive, pytest.mark.host, pytest.mark.timeout(600)
 PACKAGES = ("cluster", "product")
 MUTANTS = [pytest.param(package, fault, id=fault.name) for package in PACKAGES for fault in read_faults(package)]
 HARMLESS = Fault(
-    "none",
     "adds a comment",
-    None,
+    "nothing",
     (Edit("cluster/raft/outbox.py", "class Outbox:", "class Outbox:  # unchanged"),),
     test="cluster/raft/test_outbox.py",
 )
