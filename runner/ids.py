@@ -1,4 +1,4 @@
-"""Formats and derivation of names and IDs (see Identity and keys in docs/internals/architecture.md)."""
+"""Formats and derivation of names and IDs (see Identity and keys in runner/DESIGN.md)."""
 
 import hashlib
 import re

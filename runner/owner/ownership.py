@@ -1,4 +1,4 @@
-"""Turns Raft leadership into ownership: barrier, read, acquire, then run the loop (docs/internals/architecture.md)."""
+"""Turns Raft leadership into ownership: barrier, read, acquire, then run the loop (runner/DESIGN.md)."""
 
 import asyncio
 import math

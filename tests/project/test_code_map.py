@@ -1,4 +1,4 @@
-"""The architecture page and the pages for contributors refer to existing code."""
+"""The code map and the other pages for contributors refer to existing code."""
 
 import ast
 import re
@@ -41,19 +41,19 @@ def test_every_entry_point_is_defined_in_its_file(page, at_least) -> None:
     ]
 
 
-ARCHITECTURE = (ROOT / "docs/internals/architecture.md").read_text().partition("## Where the code is")[2]
-LAYERS = {path.split("/")[-1]: ROOT / path for path in re.findall(r"(?m)^\| `([\w/]+)/` \|", ARCHITECTURE)}
+CODE_MAP = (ROOT / "fencepost/CODE_MAP.md").read_text()
+LAYERS = {path.split("/")[-1]: ROOT / path for path in re.findall(r"(?m)^\| `([\w/]+)/` \|", CODE_MAP)}
 
 
 def test_the_table_of_subjects_has_the_folders_of_every_layer() -> None:
-    rows = re.findall(r"(?m)^\| `(\w+)` \|[^|]+\|([^|]+)\|", ARCHITECTURE)
+    rows = re.findall(r"(?m)^\| `(\w+)` \|[^|]+\|([^|]+)\|", CODE_MAP)
     listed = {(layer, subject) for subject, layers in rows for layer in re.findall(r"\w+", layers)}
     found = {(layer, init.parent.name) for layer, folder in LAYERS.items() for init in folder.glob("*/__init__.py")}
     assert found - listed == {("apply", "short_path")}  # a faster way through the same rules
     assert listed <= found
 
 
-def test_the_architecture_page_names_existing_paths() -> None:
-    paths = re.findall(r"`((?:cluster|runner|worker/\w|fencepost)[\w/.]*)`", ARCHITECTURE)
+def test_the_code_map_names_existing_paths() -> None:
+    paths = re.findall(r"`((?:cluster|runner|worker/\w|fencepost)[\w/.]*)`", CODE_MAP)
     assert len(paths) > 20
     assert [path for path in paths if not (ROOT / path).exists()] == []

@@ -1,4 +1,4 @@
-"""The operations of a command, and their bytes in the log (docs/internals/architecture.md, Ownership).
+"""The operations of a command, and their bytes in the log (runner/DESIGN.md, Ownership).
 
 A command is one compare-and-set on epoch and revision. Its operations are applied in order, and each succeeds or is
 refused on its own. They carry all inputs, because apply has no clock or randomness. Times are Unix milliseconds.

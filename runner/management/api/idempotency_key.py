@@ -1,4 +1,4 @@
-"""Client-generated idempotency keys that identify retries (docs/internals/architecture.md, Identity and keys)."""
+"""Client-generated idempotency keys that identify retries (runner/DESIGN.md, Identity and keys)."""
 
 import hashlib
 import sqlite3

@@ -173,7 +173,7 @@ def test_documented_limits_match_the_code() -> None:
     assert toml_file.MAX_BYTES == 1 << 20
     assert "at most 1 MiB" in PAGE
     assert f"at most {MAX_SCHEDULES:,} schedules" in PAGE
-    assert f"limit of {DEFAULT_POOL_LIMIT}" in (ROOT / "docs/operate/upgrade.md").read_text()
+    assert f"limit of {DEFAULT_POOL_LIMIT}" in (ROOT / "CHANGELOG.md").read_text()
     assert f"at most {MAX_TARGET_BYTES >> 10} KiB" in PAGE
     assert f"SIGKILL {Limits().stop_grace_s:.0f} s later" in PAGE
     assert f"up to {MAX_TIMESTAMPS:,} timestamps" in PAGE
