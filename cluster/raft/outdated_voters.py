@@ -105,5 +105,5 @@ class OutdatedVoters:
         lowest = self._checkpoint.lowest_version
         return (
             f"{voters} cannot rise to cluster version {lowest}, so a rolling upgrade is impossible: stop every process,"
-            f" upgrade, remove any hold below {lowest}, and start"
+            f" upgrade, remove any pin below {lowest}, and start"
         )

@@ -19,7 +19,7 @@ def describe_unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDelet
     pause = result if isinstance(result, ScheduleSwitched) else None
     held = not isinstance(result, ScheduleDeleted) and result.held is True
     if pending and held:
-        yield f"{plural(pending, 'run is', 'runs are')} held; to cancel: {cancel} --pending"
+        yield f"{plural(pending, 'run is', 'runs are')} suspended; to cancel: {cancel} --pending"
     elif pending:
         yield f"{plural(pending, 'run')} can still start; to cancel: {cancel} --pending"
     if started := result.open_runs - pending:
@@ -27,4 +27,4 @@ def describe_unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDelet
         yield f"{plural(started, 'run')} may still be running{retries}; to stop all unfinished runs: {cancel}"
     if pause is not None and result.open_runs and not held:
         until = f" --until {pause.until}" if pause.until else ""
-        yield f"to hold queued runs and retries until the pause ends: fencepost disable {name} --hold{until}"
+        yield f"to suspend queued runs and retries until the pause ends: fencepost disable {name} --hold{until}"

@@ -93,7 +93,7 @@ def _check_status(selector: VoterSelector, request: Request) -> Steps[None]:
     if min(limits, default=0) >= LOWEST_RUNNING_VERSION:
         return
     raise NotSent(
-        f"the voters run a release before 0.{LOWEST_RUNNING_VERSION}.0 or hold the cluster version below {LOWEST_RUNNING_VERSION}, which this"
+        f"the voters run a release before 0.{LOWEST_RUNNING_VERSION}.0 or pin the cluster version below {LOWEST_RUNNING_VERSION}, which this"
         f" client does not support; upgrade them, or use the client of their release. See {cite('docs/operate/upgrade.md')}"
     )
 

@@ -29,7 +29,7 @@ def register(commands: Commands) -> None:
     description = "resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)"
     until = Option("--until", "until", "future_time", description, "TIME")
     hold = Option(
-        "--hold", "hold", "switch", "also keep queued runs, retries and backfills from starting until enabled"
+        "--hold", "hold", "switch", "also suspend queued runs, retries and backfills until the schedule is enabled"
     )
     description = (
         "Pause a schedule. Running jobs continue, and without --hold its other unfinished runs can still start."

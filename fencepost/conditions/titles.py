@@ -56,7 +56,7 @@ TITLES: Final = {
     "unresolved": "runs with an unknown outcome",
     "untracked_pod": "a pod that is not on record",
     "upgrading": "an unfinished upgrade",
-    "version_held": "a hold on the cluster version",
+    "version_held": "a pin on the cluster version",
     "voter_behind": "a voter that is behind",
     "voter_unreachable": "an unreachable voter",
     "work_retrying": "work that is being retried",

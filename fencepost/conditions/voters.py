@@ -128,7 +128,7 @@ def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
     outdated = {voter.name for voter in status.voters if voter.outdated}
     for name in () if health.is_joining(status) else _disconnected(status):
         if name in outdated:
-            cause = f"Voter refused, because its release or its hold is too old: {{}}.{_quorum_impact(status)}"
+            cause = f"Voter refused, because its release or its pin is too old: {{}}.{_quorum_impact(status)}"
             yield Finding(cause, name, label=name, next_step=_advise_on_outdated(status))
         else:
             yield Finding(f"Voter unreachable: {{}}.{_quorum_impact(status)}", name, label=name)
@@ -345,7 +345,7 @@ def _upgrading(status: StatusForm) -> Iterator[Finding]:
     if all(held > status.cluster_version for held in _held_versions(status).values()):
         yield Finding(cause)
     elif any(voter.version == status.cluster_version for voter in status.voters):
-        yield Finding(cause, next_step="Under the hold, you can upgrade the others or roll these back.")
+        yield Finding(cause, next_step="While the version is pinned, you can upgrade the others or roll these back.")
 
 
 @catalog.define(
@@ -368,7 +368,7 @@ def _version_held(status: StatusForm) -> Iterator[Finding]:
     elif lowest > current and _knows_cluster_version(status):
         yield Finding(f"The cluster version is {current}, and {holders} still lets it rise to {lowest}.")
     else:
-        yield Finding(f"The cluster version is held at {lowest} by {holders}, so features of later versions are off.")
+        yield Finding(f"The cluster version is pinned at {lowest} by {holders}, so features of later versions are off.")
 
 
 def _held_versions(status: StatusForm) -> dict[str, int]:

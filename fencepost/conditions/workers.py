@@ -216,7 +216,7 @@ def _pool_denied(status: StatusForm) -> Iterator[Finding]:
     "pool_blocked",
     "critical",
     subject="pool",
-    cause="A pool is full, and runs with an unknown outcome hold some of its slots. A symptom of `unresolved` or"
+    cause="A pool is full, and runs with an unknown outcome occupy some of its slots. A symptom of `unresolved` or"
     " `past_timeout`.",
     next_step="Resolve them with `fencepost unknown`, or raise the limit.",
     notify_after_s=None,
@@ -225,7 +225,7 @@ def _pool_blocked(status: StatusForm) -> Iterator[Finding]:
     for full in status.blocked_pools:
         impact = ", so no other run can start in it" if full.unresolved >= full.limit else ""
         cause = (
-            f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome hold"
+            f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome occupy"
             f" {plural(full.unresolved, 'slot')}{impact}."
         )
         next_step = Message(

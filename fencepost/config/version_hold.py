@@ -23,7 +23,7 @@ def read_held_version(environ: Mapping[str, str], supported: int) -> int | None:
     if text not in map(str, range(LOWEST_RUNNING_VERSION, supported + 1)):
         raise InputError(
             f"{HOLD_VARIABLE}={quoted(text)} is not a cluster version from {LOWEST_RUNNING_VERSION} to {supported}: use"
-            " the one that `fencepost status` shows, or leave it empty for no hold"
+            " the one that `fencepost status` shows, or leave it empty for no pin"
         )
     return int(text)
 
@@ -34,7 +34,7 @@ def refuse_outdated_hold(environ: Mapping[str, str]) -> None:
     if text in map(str, range(1, lowest)):
         raise InputError(
             f"{HOLD_VARIABLE}={text} is below {lowest}, the lowest cluster version at which this release runs. No data"
-            f" was changed. If `fencepost status` shows cluster version {lowest} or later, hold that version instead."
-            " Otherwise a rolling upgrade is impossible: stop every process, upgrade, remove the hold, and start. See"
+            f" was changed. If `fencepost status` shows cluster version {lowest} or later, pin that version instead."
+            " Otherwise a rolling upgrade is impossible: stop every process, upgrade, remove the pin, and start. See"
             f" {cite('docs/operate/upgrade.md')}."
         )

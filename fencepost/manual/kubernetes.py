@@ -9,7 +9,7 @@ BACKUP_GUIDE: Final = cite("docs/operate/kubernetes.md#back-up-and-restore")
 UPGRADE_GUIDE: Final = cite("docs/operate/kubernetes.md#upgrade")
 VOLUME_GUIDE: Final = cite("docs/operate/kubernetes.md#replace-a-lost-volume")
 INSPECT_POD: Final = "`kubectl describe pod` and `kubectl logs --all-containers`"
-RELEASE_HOLD: Final = "To release the hold, set the chart's `holdClusterVersion` to 0 and run `helm upgrade`"
+RELEASE_HOLD: Final = "To unpin the version, set the chart's `holdClusterVersion` to 0 and run `helm upgrade`"
 
 
 def is_in_pod() -> bool:

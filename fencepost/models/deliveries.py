@@ -77,7 +77,7 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
         scheduled_for: scheduled time, or trigger time of a manual run that names no period.
         tries: number of requests that were or may have been sent.
         last_answer: the last response, such as `HTTP 503`, or why there was none; null until a request finishes.
-        next_try: earliest time of the next request, while waiting; null if it is held, the endpoint is disabled or
+        next_try: earliest time of the next request, while waiting; null if it is suspended, the endpoint is disabled or
             the deadline comes first.
         held: it waits until its schedule is enabled.
         deadline: when retries stop.

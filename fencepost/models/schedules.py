@@ -360,7 +360,7 @@ class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_de
 
 
 class ScheduleSwitched(Decided):
-    """The schedule is enabled or disabled. Its unfinished runs continue unless they are held.
+    """The schedule is enabled or disabled. Its unfinished runs continue unless they are suspended.
 
     Attributes:
         unchanged: it was already in this state.

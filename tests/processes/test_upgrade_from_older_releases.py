@@ -16,7 +16,7 @@ from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
 *OLDEST, LAST_OUTDATED = (release for release, version in CLUSTER_VERSIONS.items() if version < LOWEST_RUNNING_VERSION)
-STEPS = f"stop every process, upgrade, remove any hold below {LOWEST_RUNNING_VERSION}, and start"
+STEPS = f"stop every process, upgrade, remove any pin below {LOWEST_RUNNING_VERSION}, and start"
 PAY = 'command.argv = ["sh", "-c", "echo $FENCEPOST_RUN_ID >> payments.log"]'
 
 
@@ -126,7 +126,7 @@ def test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new(tmp_path, reque
             "the refusal in the log", lambda: f"supports only {old_version}; upgrade it" in cluster.refusals("node2")
         )
         causes = [each["cause"] for each in cluster.own_status("node2")["conditions"]]
-        assert any("its release or its hold is too old: node1" in cause for cause in causes), causes
+        assert any("its release or its pin is too old: node1" in cause for cause in causes), causes
     cluster.assert_running("node1")
 
     cluster.terminate("node1")

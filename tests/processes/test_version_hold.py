@@ -158,7 +158,7 @@ def test_one_voter_holds_a_new_cluster_until_it_is_released(cluster):
     run(cluster, "doctor", "--config", str(cluster.dir / "operator.toml"), "--strict")
 
     cluster.kill("node1")
-    assert f"held at {HELD} by {VARIABLE}={HELD} on node1" in " ".join(cluster.cli("status").stdout.split())
+    assert f"pinned at {HELD} by {VARIABLE}={HELD} on node1" in " ".join(cluster.cli("status").stdout.split())
     with holding(""):
         cluster.start("node1")
     wait_for("the new version", lambda: settled_status(cluster)["cluster_version"] == VERSION)

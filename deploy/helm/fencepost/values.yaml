@@ -7,7 +7,7 @@ imagePullSecrets: []
 clusterId: ""
 # An existing Secret with the files of that cluster's credentials directory.
 credentialsSecret: fencepost-credentials
-# Keeps the cluster version from rising above this number, so that `helm rollback` can undo an upgrade. 0 holds nothing.
+# Keeps the cluster version from rising above this number, so that `helm rollback` can undo an upgrade. 0 sets no pin.
 holdClusterVersion: 0
 clusterDomain: cluster.local
 # Use "[::]" on IPv6 clusters.

@@ -312,13 +312,13 @@ def _describe_notes(result: ScheduleSwitched) -> str:
 
 
 def _describe_paused_runs(result: ScheduleSwitched) -> str:
-    """Return how many runs the pause holds or lets start, or an empty string if there are none."""
+    """Return how many runs the pause suspends or lets start, or an empty string if there are none."""
     if result.held:
-        return f"{plural(result.pending_runs or 0, 'run is', 'runs are')} held until the schedule is enabled."
+        return f"{plural(result.pending_runs or 0, 'run is', 'runs are')} suspended until the schedule is enabled."
     if not result.open_runs:
         return ""
     runs = plural(result.open_runs, "unfinished run")
-    return f"{runs} can still start, continue or be retried. To prevent that, use Hold on the schedule’s page."
+    return f"{runs} can still start, continue or be retried. To prevent that, use Suspend on the schedule’s page."
 
 
 def _describe_enable(result: ScheduleSwitched) -> str:

@@ -85,9 +85,9 @@ class VoterForm(Struct, frozen=True):
         free_bytes: in its data directory; null if it is disconnected or does not report it.
         data_bytes: the size of its tables, and so of a snapshot; null likewise.
         reusable_bytes: the part of `data_bytes` that is free pages; null likewise.
-        held_version: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
+        held_version: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a pin.
         slow_sync_ms: the duration of its latest disk sync, if that exceeded `raft_min_s` in the last minute.
-        outdated: it is running, but is refused, because its release or its hold is below the lowest cluster version.
+        outdated: it is running, but is refused, because its release or its pin is below the lowest cluster version.
     """
 
     name: str
@@ -333,7 +333,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         caller: the request's credential.
-        cluster_version: the version that all voters support; it rises once all are upgraded and none holds it,
+        cluster_version: the version that all voters support; it rises once all are upgraded and none pins it,
             and never falls.
         owner: name of the owning voter, or null if this one knows of none.
         workers: null unless this voter is the owner.

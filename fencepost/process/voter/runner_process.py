@@ -241,7 +241,7 @@ def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Cl
 def _open_node(config: NodeConfig, machine: Checkpoint, clock: Clock, randomness: Randomness) -> Node:
     held_version = read_held_version(os.environ, machine.version)
     if held_version is not None:
-        _log.info("holding the cluster version", version=held_version)
+        _log.info("pinning the cluster version", version=held_version)
     return Node.open(
         config.data_dir,
         name=config.name,

@@ -22,7 +22,7 @@ def name_hold(problem: Problem, status: Status, *, in_kubernetes: bool) -> Probl
     release = kubernetes.RELEASE_HOLD if in_kubernetes else RELEASE_HOLD
     guide = kubernetes.UPGRADE_GUIDE if in_kubernetes else cite("docs/operate/upgrade.md")
     detail = (
-        f"The change was not done: it needs a later cluster version than {status.cluster_version}, which is held by"
+        f"The change was not done: it needs a later cluster version than {status.cluster_version}, which is pinned by"
         f" {describe_holders(holders)}. {release}; that rules out a rollback. See {guide}."
     )
     return Problem(problem.status, problem.title, detail, problem.certainty, code=problem.code)

@@ -50,7 +50,7 @@ def blocked_form(
         summary = f"deleted at {format_timestamp(row.deleted_ms)}"
         return _form_from_advice("deleted", Advice(summary, "restore it from its file with {}", "fencepost apply"))
     if not row.enabled:
-        summary = f"disabled{pause_end(row)}{', and its runs are held' if row.is_held else ''}"
+        summary = f"disabled{pause_end(row)}{', and its runs are suspended' if row.is_held else ''}"
         return _form_from_advice(
             "disabled", Advice(summary, "resume it with {}", f"fencepost enable {schedule_name(row)}")
         )

@@ -16,7 +16,7 @@ from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.management.forms.advice import Advice, Offer
 
 _RESTRAINTS: Final[Mapping[str | None, str]] = {
-    "held": "is disabled and held",
+    "held": "is disabled and suspended",
     "paused": "is disabled",
     "max_runs": "has used some of its max_runs",
     "unfinished_run": "has an unfinished or Unknown run",

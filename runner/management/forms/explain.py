@@ -184,8 +184,8 @@ def _describe_needed_worker(run: Run, problem: TargetProblem | None, *, shared: 
 
 
 def held_waiting_reason(row: Schedule) -> WaitingForm:
-    """Return what the Pending runs of a held schedule wait for."""
-    summary = f"the end of the pause: its schedule is held{pause_end(row)}"
+    """Return what the Pending runs of a suspended schedule wait for."""
+    summary = f"the end of the pause: its schedule is suspended{pause_end(row)}"
     return WaitingForm("schedule_held", summary, f"fencepost enable {row.spec.namespace}/{row.spec.name}")
 
 

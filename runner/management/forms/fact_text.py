@@ -72,7 +72,7 @@ _WHY: Final = {
     "rollback": "rollback detected by {worker} ({reason})",
     "schedule": "{namespace}/{name}[: {keys:, }][, until {until}][, renamed from {renamed_from}]",
     "schedule:catch_up": "{namespace}/{name}, catching up",
-    "schedule:hold": "{namespace}/{name}, holding its runs[, until {until}]",
+    "schedule:hold": "{namespace}/{name}, suspending its runs[, until {until}]",
     "schedule:pause_expired": "{namespace}/{name}, pause expired",
     "skipped": "{reason} {namespace}/{name} {scheduled_for}[ to {until}][, {count} in all]",
     "superseded": "cancel_previous: [triggered with key {key}][run {run_id} succeeded][{scheduled_for} fell due]",

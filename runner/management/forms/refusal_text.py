@@ -70,7 +70,7 @@ _ADVICE: Final = {
         "the run's work is or may be complete", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
     ),
     "holds_runs": Advice(
-        "the schedule is held, and deleting it would let its unfinished runs start",
+        "the schedule is suspended, and deleting it would let its unfinished runs start",
         "enable it, or first run {}",
         "fencepost cancel --schedule NS/NAME",
     ),
@@ -244,7 +244,9 @@ _ADVICE: Final = {
         "attest once all of them are Unknown or unresolved",
     ),
     "still_stopping": Advice("the worker may still confirm the stop", "attest only once the attempt is unresolved"),
-    "schedule_held": Advice("the schedule is held, so no run can start", "resume with {}", "fencepost enable NS/NAME"),
+    "schedule_held": Advice(
+        "the schedule is suspended, so no run can start", "resume with {}", "fencepost enable NS/NAME"
+    ),
     "terminal": Advice("the run has already finished"),
     "too_many": Advice(
         f"the limit is {MAX_SCHEDULES} schedules and {MAX_POOLS} pools per apply, and {MAX_WAITING} occurrences per backfill or resolution",

@@ -12,7 +12,7 @@ OLD = VoterStatus(2, 1)
 HELD = VoterStatus(2, 1, version_without_hold=2)
 PREVIOUS = VoterStatus(2, 2)
 NEW = VoterStatus(2, 3)
-STEPS = "stop every process, upgrade, remove any hold below 2, and start"
+STEPS = "stop every process, upgrade, remove any pin below 2, and start"
 
 
 @pytest.fixture

@@ -83,13 +83,13 @@ def test_disable_prints_what_can_still_start_and_commands_that_work(queue):
     assert pending == f"3 runs can still start; to cancel: {CANCEL} --pending"
     assert running == f"1 run may still be running, and may be retried; to stop all unfinished runs: {CANCEL}"
     assert queue.warnings(hold.partition(": ")[2]) == [
-        f"3 runs are held; to cancel: {CANCEL} --pending",
+        f"3 runs are suspended; to cancel: {CANCEL} --pending",
         f"1 run may still be running; to stop all unfinished runs: {CANCEL}",
     ]
-    assert "demo/tick: disabled until 2099-01-01T00:00:00Z, and its runs are held" in queue.cli("schedules")
+    assert "demo/tick: disabled until 2099-01-01T00:00:00Z, and its runs are suspended" in queue.cli("schedules")
     waiting = json.loads(queue.cli(f"show {queue.runs[1]} --json"))["waiting"]
     assert (waiting["code"], waiting["command"]) == ("schedule_held", "fencepost enable demo/tick")
-    assert "the schedule is held" in queue.cli("trigger demo/tick")
+    assert "the schedule is suspended" in queue.cli("trigger demo/tick")
     assert "would let its unfinished runs start" in queue.cli("delete demo/tick")
 
 
@@ -197,9 +197,9 @@ def test_the_console_reports_unfinished_runs_and_holds_them_until_the_same_time(
             result = await submit(site, "disable", "schedule=demo/tick", until="2099-01-01T00:00")
             assert "4 unfinished runs can still start" in result
             (query,) = re.findall(r'act/hold\?([^"]+)', await site.get("schedules/demo/tick"))
-            assert "3 runs are held" in await submit(site, "hold", html.unescape(query))
+            assert "3 runs are suspended" in await submit(site, "hold", html.unescape(query))
             page = await site.get("schedules/demo/tick")
-            assert ("its runs are held" in page, "act/hold" in page) == (True, False)
+            assert ("its runs are suspended" in page, "act/hold" in page) == (True, False)
 
     asyncio.run(scenario())
     (row,) = json.loads(queue.cli("schedules --json"))
@@ -224,7 +224,7 @@ def test_why_names_the_hold_that_a_pending_run_waits_for():
     queue.cli("disable demo/load")
     assert "its run is waiting to start" in queue.cli(f"why demo/load {day}")
     queue.cli("disable demo/load --hold")
-    assert "its runs are held; resume it with `fencepost enable demo/load`" in queue.cli(f"why demo/load {day}")
+    assert "its runs are suspended; resume it with `fencepost enable demo/load`" in queue.cli(f"why demo/load {day}")
 
 
 @pytest.mark.parametrize("line", ["schedules", "next demo/tick"])

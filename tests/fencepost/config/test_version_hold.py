@@ -35,7 +35,7 @@ def test_any_other_value_is_refused_with_the_fix(text):
 @pytest.mark.parametrize("text", ["1", str(LOWEST - 1)])
 def test_a_hold_below_the_lowest_version_is_refused_with_the_steps(text):
     with pytest.raises(
-        InputError, match=f"{VARIABLE}={text} is below {LOWEST}.* stop every process, upgrade, remove the hold"
+        InputError, match=f"{VARIABLE}={text} is below {LOWEST}.* stop every process, upgrade, remove the pin"
     ):
         read_held_version({VARIABLE: text}, VERSION)
 

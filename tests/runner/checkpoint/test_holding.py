@@ -101,7 +101,7 @@ def test_only_enabling_ends_a_hold():
     driver.restore()
     assert queries.schedule(driver.db, SCHEDULE).is_held
     audited = [event.why for event in rendered_events(driver.db, run_id=None, limit=99) if event.op == "disable"]
-    held = "demo/tick, holding its runs"
+    held = "demo/tick, suspending its runs"
     assert audited == [f"{held}, until 1970-01-01T01:00:00Z", held, "demo/tick"]
 
 

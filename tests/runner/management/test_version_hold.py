@@ -38,7 +38,7 @@ def site_at(version, *voters):
 )
 async def test_a_refusal_names_a_hold_only_if_that_is_the_obstacle(path, body):
     held = (await site_at(HELD, (VERSION, None), (VERSION, HELD), (0, HELD)).send(path, body)).body.decode()
-    assert f"held by FENCEPOST_HOLD_CLUSTER_VERSION={HELD} on node2, node3." in held
+    assert f"pinned by FENCEPOST_HOLD_CLUSTER_VERSION={HELD} on node2, node3." in held
     assert "upgrade_pending" in held
     assert "being upgraded" not in held
     assert (
@@ -62,9 +62,9 @@ async def test_the_advice_names_the_setting_of_the_voters_platform(in_kubernetes
 @pytest.mark.parametrize(
     ("version", "voters", "text", "is_upgrading"),
     [
-        (HELD, [(VERSION, HELD), (VERSION, None), (VERSION, None)], f"held at {HELD}", False),
+        (HELD, [(VERSION, HELD), (VERSION, None), (VERSION, None)], f"pinned at {HELD}", False),
         (HELD, [(VERSION, None), (VERSION, None), (0, HELD)], f"={HELD} on node3", False),
-        (HELD, [(VERSION, HELD), (HELD, None), (HELD, None)], f"held at {HELD}", True),
+        (HELD, [(VERSION, HELD), (HELD, None), (HELD, None)], f"pinned at {HELD}", True),
         (HELD, [(VERSION, VERSION), (HELD, None), (HELD, None)], f"still lets it rise to {VERSION}", True),
         (VERSION, [(VERSION, HELD), (VERSION, VERSION), (VERSION, None)], f"already {VERSION}", False),
     ],

@@ -256,9 +256,9 @@ def _advise(
 ) -> _Advice:
     db = commit.cache.db
     if isinstance(record, SkipRange):
-        advice = _advise_backfill(commit, schedule, record, is_running, upstreams)
         # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
         doubt = caution_reasons_of_occurrences(db, schedule, record.first_ms, record.last_ms)
+        advice = _advise_backfill(commit, schedule, record, is_running, upstreams, doubt)
         return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
     if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
         doubt = _combine(_caution_reasons_for("unconfirmed"), caution_reasons_besides_attempts(db, record))
@@ -330,7 +330,12 @@ def _advise_redelivery(commit: Commit, run: Run) -> _Advice:
 
 
 def _advise_backfill(
-    commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+    commit: Commit,
+    schedule: Schedule,
+    skip: SkipRange,
+    is_running: IsStillRunning,
+    upstreams: UpstreamAdvice,
+    own: CautionReasons,
 ) -> _Advice:
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
@@ -349,7 +354,7 @@ def _advise_backfill(
             db, schedule, skip
         ),
         "It cannot be backfilled while the cluster is frozen.": head.frozen,
-        "It cannot be backfilled while its schedule is held.": schedule.is_held,
+        "It cannot be backfilled while its schedule is suspended.": schedule.is_held,
         "Its schedule is now manual or in shadow mode, so it cannot be backfilled.": bool(
             backfill_unsupported_reason(schedule, replays=True)
         ),
@@ -357,7 +362,7 @@ def _advise_backfill(
     if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
         return _Advice(note)
     if verdict.forbidden:
-        return _advise_upstream(commit, schedule, skip, is_running, upstreams)
+        return _advise_upstream(commit, schedule, skip, is_running, upstreams, own)
     return _advise_on_hold(commit, schedule, skip, is_running) or _backfill(commit, schedule, skip)
 
 
@@ -433,9 +438,18 @@ def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
 
 
 def _advise_upstream(
-    commit: Commit, schedule: Schedule, skip: SkipRange, is_running: IsStillRunning, upstreams: UpstreamAdvice
+    commit: Commit,
+    schedule: Schedule,
+    skip: SkipRange,
+    is_running: IsStillRunning,
+    upstreams: UpstreamAdvice,
+    own: CautionReasons,
 ) -> _Advice:
-    """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
+    """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant.
+
+    Args:
+        own: the reasons for caution about the dependant's range.
+    """
     db = commit.cache.db
     found = _find_blocker(db, schedule, skip)
     if found is None or found[1].resolution is not None:
@@ -457,7 +471,6 @@ def _advise_upstream(
         return _Advice(f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, doubt)
     if (action := advice.action) is None:
         return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
-    own = caution_reasons_of_occurrences(db, schedule, skip.first_ms, skip.last_ms)
     of_command = CautionReasons.of(replace(each, upstream=name) for each in action.reasons)
     action = action.with_reasons(_combine(of_command, own).reasons)
     note = f"It waits for {name} to succeed for this time, so the command runs that."

@@ -246,7 +246,7 @@ def test_pruning_does_not_release_held_runs(site):
     site.deploy(code=[hourly("tick", catch_up={"window": "1d"})])
     site.advance(1)
     site.cli("disable demo/tick --hold")
-    assert "1 run is held" in site.deploy(code=[], options="--prune --yes --namespace demo")
+    assert "1 run is suspended" in site.deploy(code=[], options="--prune --yes --namespace demo")
     assert site.drain() == []
     site.deploy(code=[hourly("tick", catch_up={"window": "1d"})])
     assert site.drain() == []

@@ -116,7 +116,7 @@ def test_a_client_is_warned_when_it_overwrites_a_sets_target(site, query):
     assert run_hour(site, 1) == ["cleanup"]
 
 
-@pytest.mark.parametrize(("pause", "state"), [("", "is disabled;"), ("--hold", "is disabled and held")])
+@pytest.mark.parametrize(("pause", "state"), [("", "is disabled;"), ("--hold", "is disabled and suspended")])
 def test_an_inferred_rename_names_the_pause_that_it_carries_over(site, pause, state):
     globex = hourly("globex", "bill")
     site.deploy(file=[hourly("acme", "bill")])
@@ -264,7 +264,7 @@ def test_a_refusal_by_a_hold_does_not_advise_omitting_strict(site, monkeypatch):
     status = replace(node.status(), voters=(holder,))
     node.status = lambda: status
     refusal = site.refused(file=[task("payout") | {"idempotent": False}], options=STRICT)
-    assert "To release the hold" in refusal
+    assert "To unpin the version" in refusal
     assert "--strict" not in refusal
 
 

@@ -58,7 +58,7 @@ async def test_a_retry_and_a_hold_do_not_restart_the_limit():
     site.fail(site.due(1))
     assert "its next attempt" in await becomes_late_at(site, site.at_ms(61))
     await site.named("/v1/disable", hold=True)
-    assert "held" in (await site.get("/v1/status"))["late"][0]["waits_for"]
+    assert "suspended" in (await site.get("/v1/status"))["late"][0]["waits_for"]
 
 
 async def test_an_edit_of_the_settings_applies_to_unfinished_runs():

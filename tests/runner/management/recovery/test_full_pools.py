@@ -31,7 +31,7 @@ async def pool_problems(owner, **more):
 
 @pytest.mark.parametrize(
     ("lost", "running", "message"),
-    [(2, 0, "hold 2 slots, so no other run can start in it."), (1, 1, "hold 1 slot."), (1, 0, None), (0, 2, None)],
+    [(2, 0, "occupy 2 slots, so no other run can start in it."), (1, 1, "occupy 1 slot."), (1, 0, None), (0, 2, None)],
 )
 async def test_status_names_a_full_pool_with_unknown_runs(lost, running, message):
     expected = f"Pool default is full (limit 2), and runs with an unknown outcome {message}"
