@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
+from fencepost.models.outstanding.decisions import DECISION_STATES
 from fencepost.models.outstanding.resolutions import DONE
 from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.records import RunState
@@ -40,11 +41,12 @@ _MAY_BE_AWAITED: Final = (
 _OF_SCHEDULE: Final = "(SELECT {} FROM schedules WHERE schedule_id = record.schedule_id)"
 _IS_TROUBLED: Final = _OF_SCHEDULE.format("troubled_by IS NOT NULL")
 _IS_DEPENDANT: Final = _OF_SCHEDULE.format(f"{RUNS_AFTER} IS NOT NULL")
-_IS_RESOLVED_CANDIDATE: Final = (
-    f"({CONTRADICTED}) OR (json_extract(resolution, '$.outcome') = '{DONE}' AND {_HAS_DEPENDANTS})"
-)
+_IS_DONE_UPSTREAM: Final = f"json_extract(resolution, '$.outcome') = '{DONE}' AND {_HAS_DEPENDANTS}"
+_IS_RESOLVED_CANDIDATE: Final = f"({CONTRADICTED}) OR ({_IS_DONE_UPSTREAM})"
+_ANY_DEPENDANT: Final = f"SELECT 1 FROM schedules INDEXED BY schedules_after WHERE {RUNS_AFTER} IS NOT NULL LIMIT 1"
 _RUNS: Final = f"""
     SELECT run_id FROM json_each(:keys) AS listed CROSS JOIN runs AS record ON run_id = listed.value WHERE CASE
+        WHEN state NOT IN (SELECT value FROM json_each(:states)) THEN {_IS_DONE_UPSTREAM}
         WHEN state IN ('Unknown', 'Cancelling') THEN TRUE
         WHEN resolution IS NOT NULL THEN {_IS_RESOLVED_CANDIDATE}
         WHEN outstanding_revision IS NOT NULL OR state = 'Quiesced' THEN TRUE
@@ -81,6 +83,7 @@ class Scope(NamedTuple):
     Attributes:
         namespaces: None for all.
         schedule_ids: if given, only these schedules, which must be in those namespaces.
+        states: of the items to list.
         jobs_since_ms: a one-off job that finished earlier matters only if it is outstanding or Quiesced.
     """
 
@@ -101,13 +104,22 @@ def _next_runs(db: sqlite3.Connection, scope: Scope, after: RunCursor) -> tuple[
     index, seek, parts = _choose_index(scope, "runs_of_schedule", "runs_of_namespace", "runs_by_state")
     # Without the plus sign, SQLite compiles the statement again for each state, to consider the partial indexes.
     source, seek = f"runs INDEXED BY {index}", f"{seek} AND state = +:state AND run_id > :after"
-    values = ({"part": part, "state": state, "after": after.id} for part in parts for state in scope.states)
+    states = _states_to_search(db, scope)
+    values = ({"part": part, "state": state, "after": after.id} for part in parts for state in states)
     keys = [run_id for (run_id,) in _read_slice(db, [IndexRange(source, seek, each) for each in values], ("run_id",))]
-    rows = db.execute(_RUNS, {"keys": json.dumps(keys), "jobs_since_ms": scope.jobs_since_ms})
+    wanted = {"states": json.dumps(scope.states), "jobs_since_ms": scope.jobs_since_ms}
+    rows = db.execute(_RUNS, {"keys": json.dumps(keys), **wanted})
     candidates = sorted(RunCursor(0, 1, run_id) for (run_id,) in rows)
     if len(keys) == SLICE_ROWS:
         return candidates, RunCursor(0, 1, keys[-1])
     return candidates, _FIRST_SKIP if RunState.SKIPPED.value in scope.states else None
+
+
+def _states_to_search(db: sqlite3.Connection, scope: Scope) -> Sequence[str]:
+    """A run in any state may be resolved as done, and so leave a dependant's occurrence skipped without a record."""
+    if RunState.SKIPPED.value in scope.states and db.execute(_ANY_DEPENDANT).fetchone():
+        return DECISION_STATES
+    return scope.states
 
 
 def _next_skips(db: sqlite3.Connection, scope: Scope, after: RunCursor) -> tuple[list[RunCursor], RunCursor | None]:

@@ -47,9 +47,7 @@ def get_decisions(request: Request, query: DecisionsQuery) -> ParsedRequest:
 
     def start(db: sqlite3.Connection, context: ReadContext) -> object:
         commit, is_running = context.commit(db), context.owner.is_still_running
-        # Work in any state may be resolved as done, and so leave a dependant's occurrence without a record.
-        searched = DECISION_STATES if RunState.SKIPPED.value in states else states
-        scope, chain = Scope(namespaces, None, searched, commit.now_ms - WINDOW_MS), None
+        scope, chain = Scope(namespaces, None, states, commit.now_ms - WINDOW_MS), None
         if query.schedule is not None:
             named = resolve_name(db, principal, query.schedule, or_schedule=True)
             if query.namespace not in {None, named.spec.namespace}:
@@ -57,7 +55,7 @@ def get_decisions(request: Request, query: DecisionsQuery) -> ParsedRequest:
             chain = [each.schedule_id for each in down_chain(db, named.schedule_id)]
             upstream = coverage.upstream_of(db, named)
             scope = scope._replace(schedule_ids=chain if upstream is None else [upstream.schedule_id, *chain])
-        search = _Search(scope, states, chain, Describer(principal, is_running, query.brief), commit.version)
+        search = _Search(scope, chain, Describer(principal, is_running, query.brief), commit.version)
         return search.fill_page(after, query.limit)
 
     return Read(start)
@@ -68,12 +66,10 @@ class _Search:
     """One request's search.
 
     Attributes:
-        states: of the items to list. `scope` may have more.
         chain: if the request names a schedule, its ID and then those of its dependants.
     """
 
     scope: Scope
-    states: tuple[str, ...]
     chain: list[str] | None
     describer: Describer
     version: int
@@ -116,14 +112,14 @@ class _Search:
         return forms
 
     def _list_run(self, commit: Commit, run: Run) -> list[DecisionForm]:
-        if run.state.value not in self.states or not self._is_selected(commit.cache.db, run):
+        if run.state.value not in self.scope.states or not self._is_selected(commit.cache.db, run):
             return []
         cause = decision_causes.cause_of_run(commit.cache.db, run, self.scope.jobs_since_ms)
         return [] if cause is None else [self.describer.describe(commit, run, cause)]
 
     def _list_ranges(self, db: sqlite3.Connection, record: Run | SkipRange) -> Sliced[list[DecisionForm]]:
         """Return the parts of a range, and the dependants' occurrences that have no record of their own."""
-        if RunState.SKIPPED.value not in self.states:
+        if RunState.SKIPPED.value not in self.scope.states:
             return []
         parts = (yield from decision_causes.parts_of_skip(db, record)) if isinstance(record, SkipRange) else []
         if is_done(record):

@@ -1,5 +1,7 @@
 """The status, the metrics and the console's first page cost nothing for a healthy schedule, and little for a busy one."""
 
+import pytest
+
 from fencepost.runner.management.api.outstanding.late import MAX_GROUPS
 from tests.support.console import console
 from tests.support.large_site import DUE_MINUTE, large_site
@@ -60,3 +62,18 @@ async def test_a_burst_costs_the_status_only_a_pass_over_one_index():
     in_time, late = ((large - small) / 1_000 for small, large in zip(few, many, strict=True))
     assert in_time < 90, "the searches for stalls and for late work"
     assert late < 50, "the search for late work stops once the list is full"
+
+
+async def steps_to_list_skips(failed, dependants):
+    site = await large_site(failed=failed, missed=1, late=dependants, dependant=dependants)
+    with metering(site) as meter:
+        items = await site.get("/v1/decisions", state="Skipped")
+    assert [each["schedule"] for each in items] == ["missed-000000"]
+    return meter.total.sql_steps
+
+
+@pytest.mark.parametrize(("dependants", "steps_per_failure"), [(0, 1), (1, 40)])
+async def test_a_mass_failure_costs_the_list_of_skips_little(dependants, steps_per_failure):
+    """The console's first page reads that list. Without dependants, no failure can lead to a skip."""
+    few, many = await steps_to_list_skips(300, dependants), await steps_to_list_skips(1_300, dependants)
+    assert (many - few) / 1_000 < steps_per_failure
