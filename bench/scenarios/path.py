@@ -22,14 +22,14 @@ class Round(msgspec.Struct, frozen=True):
     """All systems' results in one round.
 
     Attributes:
-        one_off_per_s: Fencepost's rate in the smaller burst, with one-off jobs instead of schedules.
+        one_off_per_s: Fencepost's rate in the smaller burst, with one-off jobs instead of schedules; None without tasks.
         owner_changed: Fencepost's leadership changed during the round.
         bytes_per_run: growth of one voter's checkpoint under the steady load.
         voter_mib: the highest peak resident memory of any voter.
     """
 
     ours: RoundResult
-    one_off_per_s: float
+    one_off_per_s: float | None
     owner_changed: bool
     peer_results: PeerResults
     bytes_per_run: float
@@ -56,11 +56,14 @@ def run(folder: Path, max_rounds: int, workload: Workload, peers: Peers | None, 
         with runners.running(round_folder / "ours", runners.Setup(rate_limit=RATE_LIMIT)) as voters:
             cluster = product.Product(voters, workload.slots, worker, target=target)
             cluster.add_catch_all_rule()
-            jobs_s = report_burst(workload.burst, cluster.job_burst_s(workload.burst), "one-off jobs")
+            one_off_per_s = None
+            if with_tasks:  # a one-off job cannot be a command
+                jobs_s = report_burst(workload.burst, cluster.job_burst_s(workload.burst), "one-off jobs")
+                one_off_per_s = workload.burst / jobs_s
             ours = measure_round(cluster, workload.burst, workload.latency_window_s, workload.large_burst)
             owner_changed, sizes = cluster.owner_changed(), (cluster.bytes_per_run(), voters.peak_rss_mib())
         peer_results = peers.measure(round_folder, workload) if peers else PeerResults()
-        rounds.append(Round(ours, workload.burst / jobs_s, owner_changed, peer_results, *sizes))
+        rounds.append(Round(ours, one_off_per_s, owner_changed, peer_results, *sizes))
 
     try:
         repeat(run_round, max_rounds, remaining_s)

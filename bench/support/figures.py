@@ -94,9 +94,9 @@ def spread(rounds: Sequence[float | None], digits: int = 0) -> str:
     return f"{median(values):,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"
 
 
-def ratio(ours: Sequence[float], theirs: Sequence[float | None]) -> str:
-    """Format the median ratio of the rounds in which the peer has a nonzero result; "none" if there is none."""
-    ratios = [a / b for a, b in zip(ours, theirs, strict=True) if b]
+def ratio(ours: Sequence[float | None], theirs: Sequence[float | None]) -> str:
+    """Format the median ratio of the rounds in which both have a result, and the peer's is not zero; else "none"."""
+    ratios = [a / b for a, b in zip(ours, theirs, strict=True) if a is not None and b]
     return f"{median(ratios):.2f} x" if ratios else "none"
 
 
