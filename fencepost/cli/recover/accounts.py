@@ -16,7 +16,7 @@ from fencepost.client.sync import Client
 from fencepost.cluster.errors import Unfit
 from fencepost.config.client_file import load_client
 from fencepost.errors import Failure, InputError
-from fencepost.models.status.cluster import CallerForm
+from fencepost.models.status.cluster import CallerForm, StatusForm
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,18 +24,21 @@ class Account:
     """A client, and what the cluster says about its credential.
 
     Attributes:
+        first_status: from when the account was opened.
         path: of its configuration; None for a client secret.
     """
 
     client: Client
-    caller: CallerForm
-    cluster_id: str
+    first_status: StatusForm
     path: Path | None
 
     @classmethod
     def identify(cls, client: Client, path: Path | None) -> Self:
-        status = client.read(api.status()).value
-        return cls(client, status.caller, status.cluster_id, path)
+        return cls(client, client.read(api.status()).value, path)
+
+    @property
+    def caller(self) -> CallerForm:
+        return self.first_status.caller
 
     def covers(self, namespace: str) -> bool:
         return self.caller.namespaces is None or namespace in self.caller.namespaces
@@ -75,7 +78,7 @@ def _open_sibling(own: Account) -> Account | None:
 
 def _open_recovery(path: Path, own: Account) -> Account:
     account = Account.identify(client_from_config(path), path)
-    if account.cluster_id != own.cluster_id:
+    if account.first_status.cluster_id != own.first_status.cluster_id:
         raise InputError(f"{path} belongs to another cluster; give --recovery-config this cluster's recovery.toml")
     if account.caller.role != "recovery":
         raise InputError(f"{path} has the role {account.caller.role}; give --recovery-config a recovery credential")

@@ -17,7 +17,7 @@ TRIAL_WAIT_S: Final = 10
 
 def warn_of_missing_workers(session: Session, pools: Iterable[str]) -> Iterator[Part]:
     """Yield a warning for each pool in which a queued run would have to wait for a worker."""
-    status = session.client.full_status().value
+    status = session.read_workers()
     if status.workers is None:  # only the owner knows them, and it did not answer
         return
     for pool in sorted(set(pools)):

@@ -118,7 +118,7 @@ def _fetch_target(session: Session, run: ShowForm) -> str:
 
 def _fetch_output(session: Session, run_id: str, attempt: AttemptInFull) -> str:
     """Ask the worker, because a lost attempt has reported no output. Do not wait for a worker that is gone."""
-    status = session.client.full_status().value
+    status = session.read_workers()
     credentials = (each.name for each in status.workers or () if not health.is_out_of_contact(each, status))
     if attempt.worker.partition("/")[0] not in {name.partition("/")[0] for name in credentials}:
         return ""

@@ -1,20 +1,25 @@
 """What the steps of one call share: the terminal, the credentials, and the record for the summary."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final, Self, TypeVar
+
+from msgspec import structs
 
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.output import Good, Part
 from fencepost.cli.recover.accounts import Account
 from fencepost.cli.recover.dialog import Dialog
+from fencepost.client import api
 from fencepost.client.sync import Client
+from fencepost.conditions import health
 from fencepost.config.nearest import quoted
-from fencepost.errors import InputError, Uncertain
+from fencepost.errors import Failure, InputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.common import NAME_FORM, ActionForm
 from fencepost.models.runs import ShowForm
+from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.ids import NAME
 
 T = TypeVar("T")
@@ -114,6 +119,12 @@ class Session:
 
     def read(self, call: Read[T]) -> T:
         return self.client.read(call).value
+
+    def read_workers(self) -> StatusForm:
+        """Return a status of which only the workers are current. A whole one costs far more during an outage."""
+        with suppress(Failure):
+            return health.with_workers(self.own.first_status, self.read(api.workers()))
+        return structs.replace(self.own.first_status, workers=None)  # only the owner knows them
 
     def report_progress(self, values: Iterable[T], description: str) -> Iterator[T]:
         """Yield the values, and print a line such as "2,000 runs read..." after each `PROGRESS_ROWS`."""

@@ -70,7 +70,7 @@ def _ask_about_hosts(session: Session, account: Account, rows: Sequence[UnknownF
 
 def _ask_about_host(session: Session, account: Account, rows: Sequence[UnknownForm]) -> Sequence[UnknownForm]:
     """Return the attempts about which not to ask again."""
-    host, status = rows[0].host or "", session.client.full_status().value
+    host, status = rows[0].host or "", session.read_workers()
     current = {_identify(row): row for row in list_unconfirmed(session) if not row.restored}
     rows = _by_name(current[key] for key in map(_identify, rows) if key in current)
     situations = list(group_attempts(rows, status))
@@ -108,7 +108,7 @@ def _dialog_about(session: Session, rows: Iterable[UnknownForm]) -> Dialog:
 
 def _ask_about_all(session: Session, account: Account, rows: Sequence[UnknownForm]) -> None:
     while rows and (rows := _refresh(session, rows)):
-        status = session.client.full_status().value
+        status = session.read_workers()
         groups = group_attempts(rows, status)
         # A restart comes first: its report may also settle the worker's other groups, or add to their evidence.
         situation = max(groups, key=lambda each: stop_text.may_settle_by_restart(each, groups[each]))
@@ -259,7 +259,7 @@ def _are_workers_unseen(session: Session, request: Attestation) -> bool:
     """Return whether the workers of these attempts have neither reported on them nor polled the current owner."""
     if any(report.reason == "cannot_tell" for row in request.rows for report in row.reports):
         return False  # that report may say that the job is alive, which no wait changes
-    workers = session.client.full_status().value.workers
+    workers = session.read_workers().workers
     if workers is None:
         return False
     return {row.worker for row in request.rows}.isdisjoint(each.name for each in workers)

@@ -203,6 +203,17 @@ def test_an_outage_takes_no_request_for_each_job_and_its_progress_counts_each_on
     assert (person.code, len(requests) < 30) == (0, True)
 
 
+def test_a_question_reads_no_status():
+    def count_statuses(errors):
+        site, _ = outage(errors, lambda n: f"{'Bank' * n}Error: declined")
+        requests = []
+        person = Person(site.voter, *[""] * errors, intercept=recorder(requests))
+        assert len(person.asked()) == errors
+        return sum(request.target.startswith("/v1/status") for request in requests)
+
+    assert count_statuses(6) == count_statuses(1)
+
+
 @pytest.mark.parametrize("rerun", [1, 12])
 def test_jobs_that_fail_again_during_the_question_leave_their_group(rerun):
     site, run_ids = failed_jobs(30)
