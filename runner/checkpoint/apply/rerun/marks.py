@@ -102,8 +102,7 @@ def _changes_of_run(commit: Commit, run: Run, bulk_key: str | None) -> Iterator[
     yield from _changes_of_schedule(db, schedule, bulk_key)
     if run.scheduled_for_ms is not None:  # a manual run neither follows an upstream nor starts a dependant
         yield from _edits_upstream(db, schedule)
-        yield from _changes_downstream(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms), bulk_key)
-        yield from _changes_of_period(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms))
+        yield from _changes_of_chain(db, schedule, (run.scheduled_for_ms, run.scheduled_for_ms), bulk_key)
     elif commit.has(Feature.MANUAL_RUN_MARKS):
         yield from _successes_beside(db, schedule, run)
 
@@ -124,8 +123,7 @@ def _changes_of_span(commit: Commit, schedule: Schedule, span_ms: Span, *, has_g
         yield Change(revisions.of_deleted(db, schedule.schedule_id).pruned, "pruned", schedule)
     yield from _changes_of_schedule(db, schedule, bulk_key=None)
     yield from _edits_upstream(db, schedule)
-    yield from _changes_downstream(db, schedule, span_ms, bulk_key=None)
-    yield from _changes_of_period(db, schedule, span_ms)
+    yield from _changes_of_chain(db, schedule, span_ms, bulk_key=None)
     if span_ms[0] == span_ms[1]:
         yield from _changes_under_once(commit, schedule, span_ms[0])
 
@@ -147,9 +145,19 @@ def _changes_under_once(commit: Commit, schedule: Schedule, at_ms: int) -> Itera
             yield Change(run.revision, "same_period", schedule)
 
 
-def _changes_of_period(db: sqlite3.Connection, schedule: Schedule, span_ms: Span) -> Iterator[Change]:
+def _changes_of_chain(
+    db: sqlite3.Connection, schedule: Schedule, span_ms: Span, bulk_key: str | None
+) -> Iterator[Change]:
+    """Yield the changes of a schedule's dependants and then those of its period. Its upstreams are read once for all."""
+    chain = [schedule, *surplus.upstreams_of(db, schedule)]
+    yield from _changes_downstream(db, chain, span_ms, bulk_key)
+    yield from _changes_of_period(db, chain, span_ms)
+
+
+def _changes_of_period(db: sqlite3.Connection, chain: Sequence[Schedule], span_ms: Span) -> Iterator[Change]:
     """Yield the starts of the same work at its old or new time. No version before 10 stores such a period."""
-    for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *span_ms, only_guarded=True):
+    schedule, *upstreams = chain
+    for schedule_id, first_ms, last_ms in surplus.counterparts(schedule, upstreams, *span_ms, only_guarded=True):
         yield Change(revisions.of_starts(db, schedule_id, first_ms, last_ms), "same_period", schedule)
         counterpart = queries.schedule(db, schedule_id)
         if counterpart is not None and is_pruned(counterpart, first_ms):  # the run that paid may be among the pruned
@@ -175,11 +183,11 @@ def _edits_upstream(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Chan
 
 
 def _changes_downstream(
-    db: sqlite3.Connection, upstream: Schedule, span_ms: Span, bulk_key: str | None
+    db: sqlite3.Connection, upstreams: Sequence[Schedule], span_ms: Span, bulk_key: str | None
 ) -> Iterator[Change]:
     """Yield the changes of the dependants that a success may start. A paused one counts: it can be enabled by then."""
     # The first change is named in the result, which must be the same on every voter.
-    for schedule_id in sorted(nearby_runs.dependants(db, *upstream.spec.full_name)):
+    for schedule_id in sorted(nearby_runs.dependants(db, *upstreams[0].spec.full_name)):
         if is_settled(db, schedule_id, span_ms):
             continue  # it is not started again, so neither are its own dependants
         dependant = queries.schedule(db, schedule_id)
@@ -187,8 +195,9 @@ def _changes_downstream(
         # If it was resolved at the time of the offer, nothing examined whether it is safe to start.
         yield Change(revisions.of_resolutions(db, schedule_id, *span_ms), "resolution", dependant)
         yield from _changes_of_schedule(db, dependant, bulk_key)
-        yield from _changes_of_period(db, dependant, span_ms)
-        yield from _changes_downstream(db, dependant, span_ms, bulk_key)
+        chain = [dependant, *upstreams]
+        yield from _changes_of_period(db, chain, span_ms)
+        yield from _changes_downstream(db, chain, span_ms, bulk_key)
 
 
 def is_settled(db: sqlite3.Connection, dependant_id: str, span_ms: Span) -> bool:

@@ -61,7 +61,7 @@ def is_surplus(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: in
     """Return whether an occurrence must not start by itself, because its period has had its runs."""
     if not may_be_surplus(schedule, at_ms):
         return False
-    upstreams = list(_upstreams_of(db, schedule))
+    upstreams = list(upstreams_of(db, schedule))
     covering = [period for period in _guarding_periods(schedule, upstreams) if period.covers(at_ms)]
     root = upstreams[-1] if upstreams else schedule
     if not covering or at_ms in at_times(root.spec.trigger):
@@ -75,13 +75,13 @@ def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at
     """Return whether a dependant's occurrence would be surplus once its skipped upstream can no longer be forced."""
     if not may_be_surplus(schedule, at_ms):
         return False
-    periods = _guarding_periods(schedule, list(_upstreams_of(db, schedule)))
+    periods = _guarding_periods(schedule, list(upstreams_of(db, schedule)))
     return any(period.covers(at_ms) and _may_have_run_in(db, head, schedule, period) for period in periods)
 
 
 def periods_covering(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[ServedPeriod]:
     """Return the served periods that have no room for an occurrence. A surplus one has at least one."""
-    return [period for period in _periods_of(schedule, list(_upstreams_of(db, schedule))) if period.covers(at_ms)]
+    return [period for period in _periods_of(schedule, list(upstreams_of(db, schedule))) if period.covers(at_ms)]
 
 
 def is_guarded_by_once(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: int) -> bool:
@@ -109,14 +109,14 @@ def is_guarded_by_once(db: sqlite3.Connection, head: Head, schedule: Schedule, a
 def skips_held_by(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> list[SkipRange]:
     """Return the unresolved surplus skips for which a run or skip at this time may account, oldest first."""
     # A manual run can follow the skip. Its periods are not enough to find a skip, because an edit may have dropped them.
-    periods = _periods_of(schedule, list(_upstreams_of(db, schedule)))
+    periods = _periods_of(schedule, list(upstreams_of(db, schedule)))
     from_ms = min([at_ms, *(each.start_ms for each in periods if each.start_ms <= at_ms < each.end_ms)])
     skips = (SkipRange(*row) for row in db.execute(_SKIPS_FROM, (schedule.schedule_id, from_ms, MAX_RECORDS)))
     return [each for each in skips if each.reason == EARLIER_DEFINITION and each.resolution is None]
 
 
 def counterparts(
-    db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, only_guarded: bool = False
+    schedule: Schedule, upstreams: Sequence[Schedule], first_ms: int, last_ms: int, *, only_guarded: bool = False
 ) -> Iterator[tuple[str, int, int]]:
     """Yield the schedule ID and inclusive span of the occurrences that a retiming has made the same work as these.
 
@@ -126,7 +126,7 @@ def counterparts(
         only_guarded: leave out the periods that the schedule may repeat.
     """
     find_periods = _guarding_periods if only_guarded else _periods_of
-    for period in find_periods(schedule, list(_upstreams_of(db, schedule))):
+    for period in find_periods(schedule, upstreams):
         if period.until_ms <= period.from_ms:
             continue  # the edit added no occurrence
         if period.start_ms <= last_ms and first_ms < period.from_ms:
@@ -221,7 +221,7 @@ def last_possible_run_ms(
 
 def _unfinished_upstream_times(db: sqlite3.Connection, schedule: Schedule, before_ms: int) -> Iterator[int]:
     """Yield the latest times for which a dependant waits. It has no record of those."""
-    for upstream in _upstreams_of(db, schedule):
+    for upstream in upstreams_of(db, schedule):
         for state in _UNFINISHED:
             rows = db.execute(_LAST_IN_STATE, (upstream.schedule_id, state, before_ms, MAX_RECORDS)).fetchall()
             for count, (at_ms, run_id) in enumerate(rows, 1):
@@ -276,7 +276,7 @@ def _runs_only_by_force(db: sqlite3.Connection, upstream: Schedule, at_ms: int) 
     return record is not None and record.reason == EARLIER_DEFINITION and record.resolution is None
 
 
-def _upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
+def upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
     """Yield the schedules up a chain, nearest first."""
     for _ in range(MAX_CHAIN):
         trigger = schedule.spec.trigger

@@ -155,11 +155,13 @@ def first_of_work(db: sqlite3.Connection, group: Group) -> Run | SkipRange:
 
 def namespaces_with_work(db: sqlite3.Connection, namespaces: Collection[str] | None) -> list[str]:
     """Return those of these namespaces, or of all, that have outstanding work, ordered by name."""
+    if namespaces is not None:
+        has_work = "SELECT 1 FROM outstanding_totals WHERE namespace = ? LIMIT 1"
+        return [each for each in sorted(set(namespaces)) if db.execute(has_work, (each,)).fetchone()]
     query = "SELECT MIN(namespace) FROM outstanding_totals WHERE namespace > ?"
     found, namespace = [], ""
     while (namespace := db.execute(query, (namespace,)).fetchone()[0]) is not None:
-        if namespaces is None or namespace in namespaces:
-            found.append(namespace)
+        found.append(namespace)
     return found
 
 

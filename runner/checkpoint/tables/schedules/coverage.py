@@ -201,11 +201,17 @@ def awaited_run(db: sqlite3.Connection, dependant: Schedule, at_ms: int) -> Run 
     return None
 
 
+def up_chain(db: sqlite3.Connection, schedule: Schedule) -> list[Schedule]:
+    """Return a schedule and then its upstreams, nearest first."""
+    chain = [schedule]
+    while (upstream := upstream_of(db, chain[-1])) is not None:
+        chain.append(upstream)
+    return chain
+
+
 def root_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule:
     """Return the schedule whose calendar gives this one its times: itself, unless it is a dependant."""
-    while (upstream := upstream_of(db, schedule)) is not None:
-        schedule = upstream
-    return schedule
+    return up_chain(db, schedule)[-1]
 
 
 def nominal_present_ms(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> int:

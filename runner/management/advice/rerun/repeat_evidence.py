@@ -57,6 +57,8 @@ MAX_DEPENDANTS: Final = 64
 _OVERLAP_REASONS: Final = frozenset({"overlap", "queue_full", "superseded"})
 
 Span = tuple[int, int]
+Chain = Sequence[Schedule]
+"""A schedule and then its upstreams. Passing it on spares each of its dependants several walks to the root."""
 
 
 def caution_reasons_of_run(db: sqlite3.Connection, run: Run) -> CautionReasons:
@@ -289,38 +291,38 @@ def _effects(head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attemp
 def _evidence_for_period(
     db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, overlaps: list[OtherRun]
 ) -> Evidence:
+    chain = coverage.up_chain(db, schedule)
     since_ms = _period_start_ms(db, schedule, due_ms[0])
-    first_ms = earlier_time_ms(db, schedule, due_ms[0])
+    first_ms = earlier_time_ms(db, chain[-1], due_ms[0])
     since_ms = min(since_ms, first_ms)  # `shift` can make it due before the previous scheduled time
-    evidence = _evidence_of_schedule(db, head, schedule, since_ms, due_ms[0])
+    evidence = _evidence_of_schedule(head, chain, since_ms, due_ms[0])
     if evidence.restored_ms is None and _was_due_at_restore(db, head, schedule, due_ms):
         evidence = replace(evidence, restored_ms=head.restored_ms)
-    started, has_more = _find_started_dependants(db, schedule, due_ms)
+    started, has_more = _find_started_dependants(db, chain, due_ms)
     return replace(
         evidence,
         other_runs=[
             *_find_manual_runs(db, schedule.schedule_id, since_ms),
             *overlaps,
-            *_find_retimed(db, schedule, due_ms),
+            *_find_retimed(db, chain, due_ms),
         ],
         removed_ms=removal_ms(db, schedule, first_ms, due_ms[1]),
         dependants={
-            each.spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
+            each[0].spec.qualified_name: _evidence_of_dependant(db, head, each, since_ms, due_ms) for each in started
         },
         has_more_dependants=has_more,
     )
 
 
-def _evidence_of_dependant(
-    db: sqlite3.Connection, head: Head, dependant: Schedule, since_ms: int, due_ms: Span
-) -> Evidence:
+def _evidence_of_dependant(db: sqlite3.Connection, head: Head, chain: Chain, since_ms: int, due_ms: Span) -> Evidence:
     """Return the evidence for the occurrences that an upstream's success would start. They share its period."""
+    dependant = chain[0]
     schedule_id = dependant.schedule_id
     overlaps = _find_overlaps(db, schedule_id, due_ms, [due_ms])
-    first_ms = earlier_time_ms(db, dependant, due_ms[0])
+    first_ms = earlier_time_ms(db, chain[-1], due_ms[0])
     evidence = replace(
-        _evidence_of_schedule(db, head, dependant, since_ms, due_ms[0]),
-        other_runs=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, dependant, due_ms),
+        _evidence_of_schedule(head, chain, since_ms, due_ms[0]),
+        other_runs=_find_manual_runs(db, schedule_id, since_ms) + overlaps + _find_retimed(db, chain, due_ms),
         removed_ms=removal_ms(db, dependant, first_ms, due_ms[1]),
         edits=edits_since(db, dependant, first_ms, head.now_ms),
     )
@@ -357,7 +359,7 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
         *_other_runs_among(db, "scheduled", scheduled),
         *_find_overlaps(db, run.schedule_id, instant_ms, [instant_ms]),
     ]
-    evidence = _evidence_of_schedule(db, head, schedule, since_ms, run.created_ms)
+    evidence = _evidence_of_schedule(head, coverage.up_chain(db, schedule), since_ms, run.created_ms)
     # `keep` prunes scheduled runs sooner than retention prunes manual ones.
     has_lost_runs = _if_since(schedule.pruned_before_ms, run.created_ms) is not None
     # Another run that has done nothing yet can have advice of its own, and a person may follow both.
@@ -381,12 +383,10 @@ def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) ->
     return [OtherRun("manual", each) for each in successes if each.ended_ms is not None and each.ended_ms < before_ms]
 
 
-def _evidence_of_schedule(
-    db: sqlite3.Connection, head: Head, schedule: Schedule, since_ms: int, at_ms: int
-) -> Evidence:
+def _evidence_of_schedule(head: Head, chain: Chain, since_ms: int, at_ms: int) -> Evidence:
     """Return the reasons for which another run may have done work that was due at `at_ms`, without a record of it."""
-    # A dependant has the times of the schedule at the start of its chain.
-    retimed = filter(_was_retimed, (schedule, coverage.root_of(db, schedule)))
+    schedule, root = chain[0], chain[-1]
+    retimed = filter(_was_retimed, (schedule, root))  # a dependant has the times of its root
     retimed_ms = max((coverage_of(each).retimed_ms for each in retimed), default=None)
     # Only retention deletes manual runs, whereas `keep` also advances `pruned_before_ms`.
     is_past_retention = at_ms + schedule.spec.retention_s * 1_000 <= head.now_ms
@@ -441,10 +441,10 @@ def _under_once(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, 
     return narrowed
 
 
-def _find_retimed(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> list[OtherRun]:
+def _find_retimed(db: sqlite3.Connection, chain: Chain, due_ms: Span) -> list[OtherRun]:
     """Return the runs of the same period under the schedule's earlier or later times."""
     other_runs = []
-    for schedule_id, first_ms, last_ms in surplus.counterparts(db, schedule, *due_ms):
+    for schedule_id, first_ms, last_ms in surplus.counterparts(chain[0], chain[1:], *due_ms):
         other_runs += _other_runs_among(db, "scheduled", nearby_runs.scheduled_from(db, schedule_id, first_ms, last_ms))
     return other_runs
 
@@ -499,18 +499,19 @@ def _attempt_span(attempt: Attempt) -> Span:
     return attempt.claimed_ms, attempt.ended_ms or MAX_TIMESTAMP_MS
 
 
-def _find_started_dependants(db: sqlite3.Connection, upstream: Schedule, due_ms: Span) -> tuple[list[Schedule], bool]:
-    """Return the schedules down the chain that a success for these times would start, and whether there may be more."""
-    started = []
-    waiting = deque(nearby_runs.dependants(db, *upstream.spec.full_name))
+def _find_started_dependants(db: sqlite3.Connection, upstreams: Chain, due_ms: Span) -> tuple[list[Chain], bool]:
+    """Return the chain of each dependant that a success for these times would start, and whether there may be more."""
+    started: list[Chain] = []
+    waiting = deque((each, upstreams) for each in nearby_runs.dependants(db, *upstreams[0].spec.full_name))
     for _ in range(MAX_DEPENDANTS):
         if not waiting:
             break
-        dependant = _schedule(db, waiting.popleft())
-        if is_settled(db, dependant.schedule_id, due_ms):
+        schedule_id, upstreams = waiting.popleft()
+        if is_settled(db, schedule_id, due_ms):
             continue  # it is not started again, so neither are its own dependants
-        started.append(dependant)
-        waiting += nearby_runs.dependants(db, *dependant.spec.full_name)
+        chain = (_schedule(db, schedule_id), *upstreams)
+        started.append(chain)
+        waiting += ((each, chain) for each in nearby_runs.dependants(db, *chain[0].spec.full_name))
     return started, bool(waiting)
 
 

@@ -1,7 +1,7 @@
 """Describes an item that awaits a decision, and names the group that one answer may cover."""
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from hashlib import sha256
 
@@ -86,14 +86,8 @@ def _identify(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRang
         state=(run.state if run else RunState.SKIPPED).value,
         reason=record.reason,
         revision=max(record.revision, record.resolved_revision or 0),
-        upstreams=tuple(_upstreams_of(db, schedule)),
+        upstreams=tuple(each.spec.qualified_name for each in coverage.up_chain(db, schedule)[1:]),
     )
-
-
-def _upstreams_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[str]:
-    while (upstream := coverage.upstream_of(db, schedule)) is not None:
-        yield upstream.spec.qualified_name
-        schedule = upstream
 
 
 def _work_of(item: DecisionForm, run: ShowForm) -> str:
