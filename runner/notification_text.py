@@ -286,6 +286,7 @@ def _command_env(draft: Draft) -> dict[str, str]:
     parts = [f"{_entry_text(each)}\n\n{each.event.output.strip()}".rstrip() for each in draft.entries]
     others = _count_covered(draft) - 1
     subject = _headline(max(draft.entries, key=_urgency)) + (f", and {others} more" if others else "")
+    # The subject (the most severe event) and the text, which only notification commands receive.
     env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow_lines(draft)])}
     return {name: "".join(char for char in text if char >= " " or char in "\n\t") for name, text in env.items()}
 

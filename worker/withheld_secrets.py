@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-WORKER_VARIABLE: Final = "FENCEPOST_WORKER_SECRET"
-CLIENT_VARIABLE: Final = "FENCEPOST_CLIENT_SECRET"
-CLIENT_FILE_VARIABLE: Final = "FENCEPOST_CLIENT_SECRET_FILE"
+WORKER_VARIABLE: Final = "FENCEPOST_WORKER_SECRET"  # Configures `fencepost worker`, an embedded worker (`serving()`) and `manage.py fencepost_worker`. Printed by `fencepost join --print-secret`.
+CLIENT_VARIABLE: Final = "FENCEPOST_CLIENT_SECRET"  # Configures the CLI, `Client.from_env()` and `manage.py fencepost_apply`. Printed by `fencepost credential issue --print-secret`.
+CLIENT_FILE_VARIABLE: Final = "FENCEPOST_CLIENT_SECRET_FILE"  # A file with the client's secret.
 _FILE_PREFIX: Final = "client-secret"
 
 

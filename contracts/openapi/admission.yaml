@@ -830,13 +830,13 @@ components:
           enum:
           - command
         argv:
-          description: program and arguments, at least the program.
+          description: the program and its arguments, run without a shell.
           type: array
           items:
             type: string
           minItems: 1
         env:
-          description: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
+          description: environment variables, or secrets, to add to those that every command receives.
           type: object
           additionalProperties:
             anyOf:
@@ -844,13 +844,13 @@ components:
             - $ref: '#/components/schemas/SecretName'
           default: {}
         cwd:
-          description: working directory, or None for the worker's own.
+          description: 'working directory. Default: the worker''s.'
           anyOf:
           - type: string
           - type: 'null'
           default: null
         timeout_ms:
-          description: how long it may run, milliseconds, or None for no limit.
+          description: time until SIGTERM, with SIGKILL 10 s later.
           anyOf:
           - type: integer
             minimum: 1
@@ -858,7 +858,8 @@ components:
           - type: 'null'
           default: null
         user:
-          description: user to run as, which the worker's configuration must allow; None for the worker's user.
+          description: 'run as this user, with its groups and `HOME`, if the worker allows it. Default: the worker''s
+            `default_user`, or else the user that runs the worker.'
           anyOf:
           - type: string
             maxLength: 64
@@ -866,14 +867,14 @@ components:
           - type: 'null'
           default: null
         umask:
-          description: octal umask; None for the worker's.
+          description: 'the umask, as three octal digits. Default: the worker''s.'
           anyOf:
           - type: string
             pattern: ^[0-7]{3}$
           - type: 'null'
           default: null
         nofile:
-          description: open file limit per process; None to inherit the worker's original limit.
+          description: 'open file limit per process. Default: the worker''s at startup.'
           anyOf:
           - type: integer
             minimum: 1
@@ -881,7 +882,7 @@ components:
           - type: 'null'
           default: null
         memory_mib:
-          description: address space limit per process; None for no limit.
+          description: 'address space limit per process; allocations beyond it fail. Default: unlimited.'
           anyOf:
           - type: integer
             minimum: 1
@@ -889,7 +890,7 @@ components:
           - type: 'null'
           default: null
         cpu_s:
-          description: CPU time limit per process, in seconds; None for no limit.
+          description: 'CPU time after which a process is killed. Default: unlimited.'
           anyOf:
           - type: integer
             minimum: 1
@@ -1784,25 +1785,25 @@ components:
           - type: 'null'
           default: null
         command:
-          description: replaces the image's entrypoint; passed literally.
+          description: with `image`, replaces its entrypoint; passed literally.
           type: array
           items:
             type: string
           default: []
         args:
-          description: replaces the image's arguments; passed literally.
+          description: with `image`, replaces its arguments; passed literally.
           type: array
           items:
             type: string
           default: []
         env:
-          description: variables for every container; passed literally.
+          description: variables for every container, which override those in `spec`; passed literally.
           type: object
           additionalProperties:
             type: string
           default: {}
         resources:
-          description: the container's `requests` and `limits`.
+          description: with `image`, the container's `requests` and `limits`.
           type: object
           propertyNames:
             enum:
@@ -1823,13 +1824,14 @@ components:
           - type: 'null'
           default: null
         namespace:
-          description: the Kubernetes namespace; by default the first that the worker allows.
+          description: 'the Kubernetes namespace. Default: the first that the worker allows.'
           anyOf:
           - type: string
           - type: 'null'
           default: null
         service_account:
-          description: the pod's service account; by default the first that the worker allows.
+          description: 'the pod''s service account, unless `spec` names one. Default: the first that the worker
+            allows.'
           anyOf:
           - type: string
           - type: 'null'
@@ -1847,7 +1849,7 @@ components:
             type: string
           default: {}
         timeout_ms:
-          description: time from its creation until the pod is deleted; None for no limit.
+          description: time until the pod is deleted, including scheduling and image pulls.
           anyOf:
           - type: integer
             minimum: 1
@@ -2207,16 +2209,16 @@ components:
           enum:
           - remote
         endpoint:
-          description: name of an endpoint in the schedule's namespace.
+          description: an endpoint in the schedule's namespace.
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         body:
-          description: request body, sent verbatim as UTF-8.
+          description: sent verbatim as UTF-8, up to 32 KiB.
           type: string
           default: '{}'
         timeout_ms:
-          description: run time after which the job is asked to stop; None for no limit.
+          description: time until the service is asked to stop the job.
           anyOf:
           - type: integer
             minimum: 1
@@ -2502,16 +2504,17 @@ components:
           enum:
           - task
         task:
-          description: the name that `@task` gives to the function.
+          description: the name of a Python task, as given to `@task`.
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         args:
-          description: its arguments by name, as JSON.
+          description: keyword arguments, which can be any JSON values, up to 64 KiB.
           type: object
           default: {}
         timeout_ms:
-          description: how long it may run, milliseconds, or None for no limit.
+          description: 'time until the function is asked to stop. Default: the task''s if the client has imported
+            it, or none.'
           anyOf:
           - type: integer
             minimum: 1
@@ -2519,7 +2522,8 @@ components:
           - type: 'null'
           default: null
         retry_on:
-          description: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
+          description: 'retry only these exceptions and their subclasses. Default: the task''s, or any failure;
+            none if `idempotent` is false.'
           type: array
           items:
             type: string
@@ -2537,8 +2541,8 @@ components:
           additionalProperties:
             $ref: '#/components/schemas/SharedDefaults'
         base64_args:
-          description: the arguments that hold bytes as Base64. No worker that would take that text for the bytes
-            gets the run.
+          description: 'written by the Python client: the arguments that hold bytes as Base64. Only a worker that
+            decodes them gets the run.'
           type: array
           items:
             type: string
@@ -2625,16 +2629,16 @@ components:
           enum:
           - webhook
         endpoint:
-          description: the name of an endpoint of the schedule's namespace.
+          description: an endpoint in the schedule's namespace.
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         body:
-          description: sent byte for byte as UTF-8, the same on every try.
+          description: sent verbatim as UTF-8 on every attempt, up to 32 KiB.
           type: string
           default: '{}'
         method:
-          description: the HTTP method; POST if omitted. A GET is sent without a body.
+          description: '`GET` (without a body), `POST`, `PUT`, `PATCH` or `DELETE`. Default: POST.'
           enum:
           - DELETE
           - GET
@@ -2642,7 +2646,7 @@ components:
           - POST
           - PUT
         secret_fields:
-          description: secrets that the worker adds to the body, a JSON object, by field name.
+          description: secrets that the worker adds to the body, by field name. The body must be a JSON object.
           type: object
           additionalProperties:
             $ref: '#/components/schemas/SecretName'

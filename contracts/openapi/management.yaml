@@ -6233,17 +6233,19 @@ components:
       additionalProperties: false
       properties:
         window_s:
-          description: maximum lateness at which an occurrence still runs.
+          description: maximum lateness at which an occurrence still runs, inclusive, 1 s to 30 d.
           type: integer
           default: 3600
         policy:
+          description: '`latest` runs the newest misfire, unless a newer occurrence is on time; `all` runs every
+            misfire, up to `limit`; `none` runs none.'
           enum:
           - all
           - latest
           - none
           default: latest
         limit:
-          description: maximum number of late occurrences to run under `all`.
+          description: how many of the newest misfires `all` runs, 1 to 1,000.
           type: integer
           default: 100
     Caution:
@@ -6332,13 +6334,13 @@ components:
           enum:
           - command
         argv:
-          description: program and arguments, at least the program.
+          description: the program and its arguments, run without a shell.
           type: array
           items:
             type: string
           minItems: 1
         env:
-          description: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
+          description: environment variables, or secrets, to add to those that every command receives.
           type: object
           additionalProperties:
             anyOf:
@@ -6346,13 +6348,13 @@ components:
             - $ref: '#/components/schemas/SecretName'
           default: {}
         cwd:
-          description: working directory, or null for the worker's own.
+          description: 'working directory. Default: the worker''s.'
           type:
           - string
           - 'null'
           default: null
         timeout_ms:
-          description: how long it may run, milliseconds, or null for no limit.
+          description: time until SIGTERM, with SIGKILL 10 s later.
           type:
           - integer
           - 'null'
@@ -6360,7 +6362,8 @@ components:
           maximum: 9007199254740991
           default: null
         user:
-          description: user to run as, which the worker's configuration must allow; null for the worker's user.
+          description: 'run as this user, with its groups and `HOME`, if the worker allows it. Default: the worker''s
+            `default_user`, or else the user that runs the worker.'
           type:
           - string
           - 'null'
@@ -6368,14 +6371,14 @@ components:
           minLength: 1
           default: null
         umask:
-          description: octal umask; null for the worker's.
+          description: 'the umask, as three octal digits. Default: the worker''s.'
           type:
           - string
           - 'null'
           pattern: ^[0-7]{3}$
           default: null
         nofile:
-          description: open file limit per process; null to inherit the worker's original limit.
+          description: 'open file limit per process. Default: the worker''s at startup.'
           type:
           - integer
           - 'null'
@@ -6383,7 +6386,7 @@ components:
           maximum: 9007199254740991
           default: null
         memory_mib:
-          description: address space limit per process; null for no limit.
+          description: 'address space limit per process; allocations beyond it fail. Default: unlimited.'
           type:
           - integer
           - 'null'
@@ -6391,7 +6394,7 @@ components:
           maximum: 1073741824
           default: null
         cpu_s:
-          description: CPU time limit per process, in seconds; null for no limit.
+          description: 'CPU time after which a process is killed. Default: unlimited.'
           type:
           - integer
           - 'null'
@@ -6817,8 +6820,8 @@ components:
           - string
           - 'null'
         next_try:
-          description: earliest time of the next request, while waiting; null if it is held, the endpoint is disabled
-            or the deadline comes first.
+          description: earliest time of the next request, while waiting; null if it is suspended, the endpoint is
+            disabled or the deadline comes first.
           type:
           - string
           - 'null'
@@ -6937,15 +6940,16 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         name:
+          description: a name that is unique in its `namespace`.
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         url:
-          description: the URL, or the name of a secret that contains it.
+          description: an HTTP or HTTPS URL in ASCII, used verbatim, or a secret that contains it.
           anyOf:
           - type: string
           - $ref: '#/components/schemas/SecretName'
         sign_with:
-          description: names of the signing secrets, newest first; an explicit `[]` sends unsigned requests.
+          description: names of up to two signing secrets, newest first; an explicit `[]` sends unsigned requests.
           type: array
           items:
             type: string
@@ -6953,7 +6957,8 @@ components:
             pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           maxItems: 2
         headers:
-          description: additional request headers.
+          description: 'extra headers: strings or secrets. They cannot override Fencepost''s, and connection headers
+            such as `Host` are rejected.'
           type: object
           additionalProperties:
             anyOf:
@@ -6961,11 +6966,11 @@ components:
             - $ref: '#/components/schemas/SecretName'
           default: {}
         timeout_ms:
-          description: timeout of one request, from connecting to the end of the response.
+          description: timeout of one request, from connecting to the end of the response, up to 10 m.
           type: integer
           default: 30000
         places:
-          description: maximum number of concurrent attempts.
+          description: maximum number of concurrent webhook requests, 1 to 1,000.
           type: integer
           default: 10
     EndpointDeleted:
@@ -8523,7 +8528,7 @@ components:
       additionalProperties: false
       properties:
         namespace:
-          description: namespace to watch; `*` for all; null for cluster events.
+          description: the namespace to watch, or `*` for all. Omit it for cluster events, such as a lost voter.
           type:
           - string
           - 'null'
@@ -8531,10 +8536,11 @@ components:
           pattern: ^(\*|[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?)$
           default: null
         name:
+          description: a name that no schedule in the namespace has.
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         'on':
-          description: event types that trigger it.
+          description: the event types to report.
           type: array
           items:
             anyOf:
@@ -8553,25 +8559,26 @@ components:
               - voter_away
           minItems: 1
         schedules:
-          description: pattern of schedule names, with `*` and `?`.
+          description: a schedule's name, or a pattern with `*` and `?`.
           type: string
           default: '*'
           pattern: ^[a-z0-9._*?-]{1,64}$
         endpoint:
-          description: destination, unless `command` is set; `NAMESPACE/NAME` if `namespace` is `*` or null.
+          description: an endpoint in the same namespace; `NAMESPACE/NAME` if `namespace` is `*` or omitted.
           type:
           - string
           - 'null'
           pattern: ^([a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?/)?[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           default: null
         command:
-          description: notification command; receives `FENCEPOST_NOTICE` (text) and `FENCEPOST_SUBJECT`.
+          description: a command, which receives the text in `FENCEPOST_NOTICE` and the subject in `FENCEPOST_SUBJECT`.
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
           - type: 'null'
           default: null
         body:
-          description: '`text` for Slack and Mattermost, `events` for programs, or the name of a service.'
+          description: '`text` sends `{"text": "…"}`, for Slack and Mattermost; `events` sends structured events,
+            for programs; `discord`, `teams` and `pagerduty` send that service''s format.'
           enum:
           - discord
           - events
@@ -8583,11 +8590,11 @@ components:
           description: the secret that holds the PagerDuty integration key.
           $ref: '#/components/schemas/SecretName'
         run_in:
-          description: namespace in which `command` runs, if `namespace` is `*`.
+          description: the namespace in which `command` runs, if `namespace` is `*`.
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         pool:
-          description: worker pool that sends the notifications.
+          description: the pool whose workers send the notifications.
           type: string
           default: default
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
@@ -9159,25 +9166,25 @@ components:
           - 'null'
           default: null
         command:
-          description: replaces the image's entrypoint; passed literally.
+          description: with `image`, replaces its entrypoint; passed literally.
           type: array
           items:
             type: string
           default: []
         args:
-          description: replaces the image's arguments; passed literally.
+          description: with `image`, replaces its arguments; passed literally.
           type: array
           items:
             type: string
           default: []
         env:
-          description: variables for every container; passed literally.
+          description: variables for every container, which override those in `spec`; passed literally.
           type: object
           additionalProperties:
             type: string
           default: {}
         resources:
-          description: the container's `requests` and `limits`.
+          description: with `image`, the container's `requests` and `limits`.
           type: object
           propertyNames:
             enum:
@@ -9198,13 +9205,14 @@ components:
           - 'null'
           default: null
         namespace:
-          description: the Kubernetes namespace; by default the first that the worker allows.
+          description: 'the Kubernetes namespace. Default: the first that the worker allows.'
           type:
           - string
           - 'null'
           default: null
         service_account:
-          description: the pod's service account; by default the first that the worker allows.
+          description: 'the pod''s service account, unless `spec` names one. Default: the first that the worker
+            allows.'
           type:
           - string
           - 'null'
@@ -9222,7 +9230,7 @@ components:
             type: string
           default: {}
         timeout_ms:
-          description: time from its creation until the pod is deleted; null for no limit.
+          description: time until the pod is deleted, including scheduling and image pulls.
           type:
           - integer
           - 'null'
@@ -9240,6 +9248,7 @@ components:
         name:
           type: string
         limit:
+          description: maximum number of concurrent attempts, other than notifications; 0 stops new launches.
           type: integer
           minimum: 0
     PoolQueue:
@@ -9368,7 +9377,7 @@ components:
             type: string
     PrunedSchedule:
       description: A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they
-        are held.
+        are suspended.
       type: object
       required:
       - namespace
@@ -9861,16 +9870,16 @@ components:
           enum:
           - remote
         endpoint:
-          description: name of an endpoint in the schedule's namespace.
+          description: an endpoint in the schedule's namespace.
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         body:
-          description: request body, sent verbatim as UTF-8.
+          description: sent verbatim as UTF-8, up to 32 KiB.
           type: string
           default: '{}'
         timeout_ms:
-          description: run time after which the job is asked to stop; null for no limit.
+          description: time until the service is asked to stop the job.
           type:
           - integer
           - 'null'
@@ -10306,30 +10315,32 @@ components:
       additionalProperties: false
       properties:
         attempts:
-          description: maximum number of launches; null means 1, or 3 for idempotent work, and unlimited for a webhook.
+          description: 'total number of attempts, including the first; at least 1. Default: 1, or 3 if idempotent;
+            unlimited for webhooks.'
           type:
           - integer
           - 'null'
           minimum: 1
           default: null
         backoff_ms:
-          description: delay after the first failure.
+          description: delay after the first failure; may be zero.
           type: integer
           minimum: 0
           default: 1000
         factor:
-          description: multiplier for each later delay, with at most three decimal places.
+          description: multiplier for each later delay, 1 to 100, with up to three decimals.
           anyOf:
           - type: integer
           - type: number
           default: 2
         max_ms:
-          description: maximum delay.
+          description: maximum delay, up to 7 d.
           type: integer
           minimum: 0
           default: 300000
         on_exit_codes:
-          description: if set, retry only on these exit codes; -N is signal N.
+          description: 'retry only these exit codes: 1 to 255, or -N for signal N. Default: any failure; none if
+            `idempotent` is false.'
           type:
           - array
           - 'null'
@@ -10339,7 +10350,8 @@ components:
           minItems: 1
           default: null
         jitter_ms:
-          description: maximum random addition to each delay.
+          description: longest random time to add to each delay, up to 24 h. Runs that fail together then retry
+            at different times.
           type: integer
           minimum: 0
     RetryNowBatchBody:
@@ -10728,6 +10740,7 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         name:
+          description: a name that is unique in its `namespace`.
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         cron:
@@ -10755,7 +10768,7 @@ components:
           - type: 'null'
           default: null
         triggers:
-          description: multiple triggers; the schedule is due whenever any of them is.
+          description: a list of up to 16 triggers. The schedule is due whenever any of them is.
           type:
           - array
           - 'null'
@@ -10763,63 +10776,66 @@ components:
             $ref: '#/components/schemas/TriggerBody'
           default: null
         after:
-          description: a schedule in the same namespace; this one is due whenever a scheduled run of that one succeeds.
+          description: run after each successful scheduled run of the named schedule, in the same namespace.
           type:
           - string
           - 'null'
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           default: null
         timezone:
-          description: IANA name.
+          description: IANA time zone for `cron`, `at`, `start`, `end` and `exclude`.
           type: string
           default: UTC
         start:
-          description: earliest scheduled time, in the format of `at`.
+          description: earliest scheduled time, inclusive, in the format of `at`.
           type:
           - string
           - 'null'
           default: null
         end:
-          description: latest scheduled time.
+          description: latest scheduled time, inclusive.
           type:
           - string
           - 'null'
           default: null
         max_runs:
-          description: total number of occurrences that become runs; null for no limit.
+          description: 'total number of scheduled runs, at least 1. Default: unlimited.'
           type:
           - integer
           - 'null'
           default: null
         dst_gap:
+          description: daylight saving policy for a local time that the clocks skip.
           enum:
           - next
           - skip
           default: next
         dst_fold:
+          description: daylight saving policy for a local time that occurs twice.
           enum:
           - both
           - first
           - last
           default: first
         exclude:
-          description: excluded dates and windows (`fencepost docs reference/schedule-file`); `calendar:NAME` refers
-            to a calendar in the same request.
+          description: 'a list of up to 1,000 exclusions: dates, days of the week, times of day or `calendar:NAME`.'
           type: array
           items:
             type: string
           default: []
         catch_up:
-          description: null for the default. Like `overlap` and `on_unknown`, not valid for webhooks.
+          description: 'which missed occurrences run after an outage. Like `overlap` and `on_unknown`, it is not
+            valid for webhooks. Default: the latest, if it is at most an hour late.'
           anyOf:
           - $ref: '#/components/schemas/CatchUpBody'
           - type: 'null'
           default: null
         jitter_ms:
-          description: maximum start delay.
+          description: maximum start delay, up to 24 h.
           type: integer
           default: 0
         overlap:
+          description: 'what happens to an occurrence if the previous run is unfinished. Default: `"skip"`.'
           anyOf:
           - enum:
             - allow
@@ -10830,22 +10846,26 @@ components:
           - type: 'null'
           default: null
         max_concurrent:
-          description: with overlap `allow`, the maximum number of concurrent runs.
+          description: 'with overlap `allow`, the number of runs at once, 1 to 1,000. Default: 10.'
           type:
           - integer
           - 'null'
           default: null
         queue_limit:
-          description: with overlap `queue_all`, the maximum number of queued runs.
+          description: 'with overlap `queue_all`, the number of waiting runs, 1 to 1,000. Default: 100.'
           type:
           - integer
           - 'null'
           default: null
         pool:
+          description: the pool whose workers and concurrency limit the runs use. It is defined in this apply or
+            an earlier one.
           type: string
           default: default
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         on_unknown:
+          description: 'how long an Unknown run blocks the schedule. Default: the policy `hold`, or `prove` for
+            idempotent work.'
           anyOf:
           - enum:
             - hold
@@ -10854,6 +10874,7 @@ components:
           - type: 'null'
           default: null
         retry:
+          description: 'the retry policy. Default: one attempt, or three if idempotent; webhooks retry until `deadline_s`.'
           $ref: '#/components/schemas/RetryBody'
           default:
             attempts: null
@@ -10862,33 +10883,34 @@ components:
             max_ms: 300000
             on_exit_codes: null
         retention_s:
-          description: how long finished runs are retained.
+          description: how long finished runs are kept.
           type: integer
           default: 2592000
         keep:
-          description: maximum number of finished runs to retain; null to limit by `retention_s` only.
+          description: 'number of finished runs to keep, at least 1. Default: unlimited.'
           type:
           - integer
           - 'null'
           default: null
         deadline_s:
-          description: 'webhooks only: how long after its scheduled time a delivery is retried.'
+          description: 'webhooks only: how long after its scheduled time a delivery is retried, 1 m to 30 d. Default:
+            24 h.'
           type:
           - integer
           - 'null'
           default: null
         expect_s:
-          description: time without a success after which the schedule is overdue; null to disable.
+          description: report the schedule as overdue after this long without a success, up to 3650 d.
           type:
           - integer
           - 'null'
           default: null
         shadow:
-          description: record occurrences without launching them.
+          description: record occurrences without running them.
           type: boolean
           default: false
         manual:
-          description: replaces the trigger; the schedule runs only when it is triggered manually.
+          description: run only on request, as with `fencepost trigger`. It replaces the trigger.
           type: boolean
         params:
           description: the parameters that a manual trigger may set, by name.
@@ -10896,8 +10918,8 @@ components:
           additionalProperties:
             $ref: '#/components/schemas/Param'
         required:
-          description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
-            By default true for manual and `at` schedules, those due at most once a day, and their dependants.
+          description: 'keep each occurrence that fails or is skipped outstanding until it succeeds or is resolved.
+            Default: true for manual and `at` schedules, those due at most once a day, and their dependants.'
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
@@ -10905,15 +10927,16 @@ components:
             valid for webhooks.
           type: boolean
         required_within_s:
-          description: required work that is unfinished this long after it fell due is late. By default 24 hours,
-            or the timeout if that is longer.
+          description: 'required work that is unfinished this long after it fell due is late; up to 3650 d. It implies
+            `required`. Default: 24 h, or the timeout if that is longer.'
           type: integer
         once:
-          description: at most one run of this `id` launches for each period, unless a person forces another. Not
-            valid with `manual`.
+          description: launch at most one run of the work `id` for each period `per`, unless a person forces another.
+            Not valid with `manual`.
           $ref: '#/components/schemas/Once'
         shift:
-          description: moves an occurrence on an excluded date to a business day, instead of skipping it.
+          description: 'move an occurrence on an excluded date `to` the previous or next business day, and then
+            `days` further business days, 0 to 20. Default: excluded dates are skipped.'
           $ref: '#/components/schemas/Shift'
         command:
           anyOf:
@@ -10941,7 +10964,7 @@ components:
           - type: 'null'
           default: null
         renamed_from:
-          description: the former name, or up to 8 of them; the stored schedule of that name is renamed.
+          description: the former name, or a list of up to 8. The stored schedule of that name is renamed.
           anyOf:
           - type: string
           - type: array
@@ -11032,60 +11055,63 @@ components:
               type: string
           - type: 'null'
         triggers:
-          description: multiple triggers; the schedule is due whenever any of them is.
+          description: a list of up to 16 triggers. The schedule is due whenever any of them is.
           type:
           - array
           - 'null'
           items:
             $ref: '#/components/schemas/TriggerBody'
         after:
-          description: a schedule in the same namespace; this one is due whenever a scheduled run of that one succeeds.
+          description: run after each successful scheduled run of the named schedule, in the same namespace.
           type:
           - string
           - 'null'
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         timezone:
-          description: IANA name.
+          description: IANA time zone for `cron`, `at`, `start`, `end` and `exclude`.
           type: string
         start:
-          description: earliest scheduled time, in the format of `at`.
+          description: earliest scheduled time, inclusive, in the format of `at`.
           type:
           - string
           - 'null'
         end:
-          description: latest scheduled time.
+          description: latest scheduled time, inclusive.
           type:
           - string
           - 'null'
         max_runs:
-          description: total number of occurrences that become runs; null for no limit.
+          description: 'total number of scheduled runs, at least 1. Default: unlimited.'
           type:
           - integer
           - 'null'
         dst_gap:
+          description: daylight saving policy for a local time that the clocks skip.
           enum:
           - next
           - skip
         dst_fold:
+          description: daylight saving policy for a local time that occurs twice.
           enum:
           - both
           - first
           - last
         exclude:
-          description: excluded dates and windows (`fencepost docs reference/schedule-file`); `calendar:NAME` refers
-            to a calendar in the same request.
+          description: 'a list of up to 1,000 exclusions: dates, days of the week, times of day or `calendar:NAME`.'
           type: array
           items:
             type: string
         catch_up:
-          description: null for the default. Like `overlap` and `on_unknown`, not valid for webhooks.
+          description: 'which missed occurrences run after an outage. Like `overlap` and `on_unknown`, it is not
+            valid for webhooks. Default: the latest, if it is at most an hour late.'
           anyOf:
           - $ref: '#/components/schemas/CatchUpBody'
           - type: 'null'
         jitter_ms:
-          description: maximum start delay.
+          description: maximum start delay, up to 24 h.
           type: integer
         overlap:
+          description: 'what happens to an occurrence if the previous run is unfinished. Default: `"skip"`.'
           anyOf:
           - enum:
             - allow
@@ -11095,19 +11121,23 @@ components:
             - skip
           - type: 'null'
         max_concurrent:
-          description: with overlap `allow`, the maximum number of concurrent runs.
+          description: 'with overlap `allow`, the number of runs at once, 1 to 1,000. Default: 10.'
           type:
           - integer
           - 'null'
         queue_limit:
-          description: with overlap `queue_all`, the maximum number of queued runs.
+          description: 'with overlap `queue_all`, the number of waiting runs, 1 to 1,000. Default: 100.'
           type:
           - integer
           - 'null'
         pool:
+          description: the pool whose workers and concurrency limit the runs use. It is defined in this apply or
+            an earlier one.
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         on_unknown:
+          description: 'how long an Unknown run blocks the schedule. Default: the policy `hold`, or `prove` for
+            idempotent work.'
           anyOf:
           - enum:
             - hold
@@ -11115,30 +11145,32 @@ components:
             - release
           - type: 'null'
         retry:
+          description: 'the retry policy. Default: one attempt, or three if idempotent; webhooks retry until `deadline_s`.'
           $ref: '#/components/schemas/RetryBody'
         retention_s:
-          description: how long finished runs are retained.
+          description: how long finished runs are kept.
           type: integer
         keep:
-          description: maximum number of finished runs to retain; null to limit by `retention_s` only.
+          description: 'number of finished runs to keep, at least 1. Default: unlimited.'
           type:
           - integer
           - 'null'
         deadline_s:
-          description: 'webhooks only: how long after its scheduled time a delivery is retried.'
+          description: 'webhooks only: how long after its scheduled time a delivery is retried, 1 m to 30 d. Default:
+            24 h.'
           type:
           - integer
           - 'null'
         expect_s:
-          description: time without a success after which the schedule is overdue; null to disable.
+          description: report the schedule as overdue after this long without a success, up to 3650 d.
           type:
           - integer
           - 'null'
         shadow:
-          description: record occurrences without launching them.
+          description: record occurrences without running them.
           type: boolean
         manual:
-          description: replaces the trigger; the schedule runs only when it is triggered manually.
+          description: run only on request, as with `fencepost trigger`. It replaces the trigger.
           type: boolean
         params:
           description: the parameters that a manual trigger may set, by name.
@@ -11146,8 +11178,8 @@ components:
           additionalProperties:
             $ref: '#/components/schemas/Param'
         required:
-          description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
-            By default true for manual and `at` schedules, those due at most once a day, and their dependants.
+          description: 'keep each occurrence that fails or is skipped outstanding until it succeeds or is resolved.
+            Default: true for manual and `at` schedules, those due at most once a day, and their dependants.'
           type: boolean
         idempotent:
           description: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has
@@ -11155,15 +11187,16 @@ components:
             valid for webhooks.
           type: boolean
         required_within_s:
-          description: required work that is unfinished this long after it fell due is late. By default 24 hours,
-            or the timeout if that is longer.
+          description: 'required work that is unfinished this long after it fell due is late; up to 3650 d. It implies
+            `required`. Default: 24 h, or the timeout if that is longer.'
           type: integer
         once:
-          description: at most one run of this `id` launches for each period, unless a person forces another. Not
-            valid with `manual`.
+          description: launch at most one run of the work `id` for each period `per`, unless a person forces another.
+            Not valid with `manual`.
           $ref: '#/components/schemas/Once'
         shift:
-          description: moves an occurrence on an excluded date to a business day, instead of skipping it.
+          description: 'move an occurrence on an excluded date `to` the previous or next business day, and then
+            `days` further business days, 0 to 20. Default: excluded dates are skipped.'
           $ref: '#/components/schemas/Shift'
         schedule_id:
           type: string
@@ -11300,7 +11333,7 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
     ScheduleSwitched:
-      description: The schedule is enabled or disabled. Its unfinished runs continue unless they are held.
+      description: The schedule is enabled or disabled. Its unfinished runs continue unless they are suspended.
       type: object
       required:
       - again
@@ -11789,7 +11822,7 @@ components:
         generation:
           type: integer
         cluster_version:
-          description: the version that all voters support; it rises once all are upgraded and none holds it, and
+          description: the version that all voters support; it rises once all are upgraded and none pins it, and
             never falls.
           type: integer
         node:
@@ -12330,16 +12363,17 @@ components:
           enum:
           - task
         task:
-          description: the name that `@task` gives to the function.
+          description: the name of a Python task, as given to `@task`.
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         args:
-          description: its arguments by name, as JSON.
+          description: keyword arguments, which can be any JSON values, up to 64 KiB.
           type: object
           default: {}
         timeout_ms:
-          description: how long it may run, milliseconds, or null for no limit.
+          description: 'time until the function is asked to stop. Default: the task''s if the client has imported
+            it, or none.'
           type:
           - integer
           - 'null'
@@ -12347,7 +12381,8 @@ components:
           maximum: 9007199254740991
           default: null
         retry_on:
-          description: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
+          description: 'retry only these exceptions and their subclasses. Default: the task''s, or any failure;
+            none if `idempotent` is false.'
           type: array
           items:
             type: string
@@ -12365,8 +12400,8 @@ components:
           additionalProperties:
             $ref: '#/components/schemas/SharedDefaults'
         base64_args:
-          description: the arguments that hold bytes as Base64. No worker that would take that text for the bytes
-            gets the run.
+          description: 'written by the Python client: the arguments that hold bytes as Base64. Only a worker that
+            decodes them gets the run.'
           type: array
           items:
             type: string
@@ -12376,19 +12411,21 @@ components:
       additionalProperties: false
       properties:
         cron:
-          description: five cron fields, or six with the seconds first, read in the schedule's `timezone`.
+          description: 'a cron expression: five fields, or six with the seconds first.'
           type:
           - string
           - 'null'
           default: null
         every_s:
-          description: interval in elapsed seconds.
+          description: interval of elapsed time, 1 s to 3650 d. It counts from `origin`, or else from the apply
+            that last changed the triggers.
           type:
           - integer
           - 'null'
           default: null
         at:
-          description: RFC 3339 timestamps; those without an offset are in `timezone`.
+          description: one or up to 1,000 timestamps in RFC 3339, counted across all triggers. Those without an
+            offset are in `timezone`.
           anyOf:
           - type: string
           - type: array
@@ -12397,8 +12434,7 @@ components:
           - type: 'null'
           default: null
         origin:
-          description: with `every_s`, its first time, in the format of `at`. Without it, the interval counts from
-            the apply.
+          description: 'with `every_s`, its first time, in the format of `at`. Default: one interval after the apply.'
           type:
           - string
           - 'null'
@@ -13228,7 +13264,7 @@ components:
           - integer
           - 'null'
         held_version:
-          description: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a hold.
+          description: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a pin.
           type:
           - integer
           - 'null'
@@ -13238,7 +13274,7 @@ components:
           - integer
           - 'null'
         outdated:
-          description: it is running, but is refused, because its release or its hold is below the lowest cluster
+          description: it is running, but is refused, because its release or its pin is below the lowest cluster
             version.
           type: boolean
     WaitingForm:
@@ -13281,16 +13317,16 @@ components:
           enum:
           - webhook
         endpoint:
-          description: the name of an endpoint of the schedule's namespace.
+          description: an endpoint in the schedule's namespace.
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         body:
-          description: sent byte for byte as UTF-8, the same on every try.
+          description: sent verbatim as UTF-8 on every attempt, up to 32 KiB.
           type: string
           default: '{}'
         method:
-          description: the HTTP method; POST if omitted. A GET is sent without a body.
+          description: '`GET` (without a body), `POST`, `PUT`, `PATCH` or `DELETE`. Default: POST.'
           enum:
           - DELETE
           - GET
@@ -13298,7 +13334,7 @@ components:
           - POST
           - PUT
         secret_fields:
-          description: secrets that the worker adds to the body, a JSON object, by field name.
+          description: secrets that the worker adds to the body, by field name. The body must be a JSON object.
           type: object
           additionalProperties:
             $ref: '#/components/schemas/SecretName'

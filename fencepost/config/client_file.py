@@ -21,6 +21,7 @@ from fencepost.errors import InputError
 
 ClientSource: TypeAlias = Path | SecretSource
 
+CONFIG_VARIABLE: Final = "FENCEPOST_CONFIG"  # A client's configuration file, instead of a secret.
 LOCAL_CONFIG_VARIABLE: Final = "FENCEPOST_LOCAL_CONFIG"
 """The client file of the `dev` or `up` that started this worker. Only `from_env` reads it, and only as a last resort.
 
@@ -61,7 +62,7 @@ def find_client_source(environ: Mapping[str, str]) -> ClientSource | None:
             "a task that fencepost.testing runs started this process, which cannot reach the test's cluster;"
             " patch the subprocess in the test, or select a real cluster with --config or Client.from_config"
         )
-    secret, path = find_secret(ClientSecret, environ), environ.get("FENCEPOST_CONFIG")
+    secret, path = find_secret(ClientSecret, environ), environ.get(CONFIG_VARIABLE)
     if path and secret is not None and (secret.text or secret.path):
         raise InputError(f"both FENCEPOST_CONFIG and {secret.variable} are set; unset one")
     return Path(path) if path else secret

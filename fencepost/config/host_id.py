@@ -9,7 +9,7 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.errors import InputError
 from fencepost.worker.protocol import HOST_PATTERN
 
-VARIABLE: Final = "FENCEPOST_HOST_ID"
+VARIABLE: Final = "FENCEPOST_HOST_ID"  # The worker's `host_id`.
 HOST_FORM: Final = "use up to 253 letters, digits and . _ : / -, starting with a letter or digit"
 
 _HOST: Final = re.compile(HOST_PATTERN)

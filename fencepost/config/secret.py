@@ -86,7 +86,7 @@ class WorkerSecret(Secret, frozen=True, kw_only=True):
 
     KIND = "worker"
     VARIABLE = WORKER_VARIABLE
-    FILE_VARIABLE = "FENCEPOST_WORKER_SECRET_FILE"
+    FILE_VARIABLE = "FENCEPOST_WORKER_SECRET_FILE"  # A file with the worker's secret. The worker rereads it when its token is rejected.
     PRINTED_BY = "fencepost join --print-secret"
 
     certificate: str | None = None

@@ -31,13 +31,13 @@ from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, Places
 from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.timing import Timing
 
-SLOTS_VARIABLE: Final = "FENCEPOST_SLOTS"
-POOLS_VARIABLE: Final = "FENCEPOST_POOLS"
-DATA_VARIABLE: Final = "FENCEPOST_DATA_DIR"
-GRACE_VARIABLE: Final = "FENCEPOST_TERMINATION_GRACE"
-STUCK_VARIABLE: Final = "FENCEPOST_EXIT_WHEN_STUCK"
-MEMORY_VARIABLE: Final = "FENCEPOST_MAX_MEMORY_MIB"
-PROBES_VARIABLE: Final = "FENCEPOST_LISTEN_PROBES"
+SLOTS_VARIABLE: Final = "FENCEPOST_SLOTS"  # The worker's `slots`, as one number. Default with a secret: 8.
+POOLS_VARIABLE: Final = "FENCEPOST_POOLS"  # The pools whose jobs the worker runs, separated by commas. Default: all that its credential allows.
+DATA_VARIABLE: Final = "FENCEPOST_DATA_DIR"  # The worker's `data_dir`, which is created if it is missing.
+GRACE_VARIABLE: Final = "FENCEPOST_TERMINATION_GRACE"  # The worker's `termination_grace_s`, as a number of seconds or as a duration such as `2m`.
+STUCK_VARIABLE: Final = "FENCEPOST_EXIT_WHEN_STUCK"  # The worker's `exit_when_stuck`.
+MEMORY_VARIABLE: Final = "FENCEPOST_MAX_MEMORY_MIB"  # The worker's `max_memory_mib`.
+PROBES_VARIABLE: Final = "FENCEPOST_LISTEN_PROBES"  # The worker's `listen.probes`, the address for health checks.
 OVERRIDES: Final = (
     SLOTS_VARIABLE,
     POOLS_VARIABLE,

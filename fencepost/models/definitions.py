@@ -51,12 +51,15 @@ class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Retry policy for confirmed failures.
 
     Attributes:
-        attempts: maximum number of launches; null means 1, or 3 for idempotent work, and unlimited for a webhook.
-        backoff_ms: delay after the first failure.
-        factor: multiplier for each later delay, with at most three decimal places.
-        max_ms: maximum delay.
-        on_exit_codes: if set, retry only on these exit codes; -N is signal N.
-        jitter_ms: maximum random addition to each delay.
+        attempts: total number of attempts, including the first; at least 1. Default: 1, or 3 if idempotent;
+            unlimited for webhooks.
+        backoff_ms: delay after the first failure; may be zero.
+        factor: multiplier for each later delay, 1 to 100, with up to three decimals.
+        max_ms: maximum delay, up to 7 d.
+        on_exit_codes: retry only these exit codes: 1 to 255, or -N for signal N. Default: any failure; none if `idempotent`
+            is false.
+        jitter_ms: longest random time to add to each delay, up to 24 h. Runs that fail together then retry at different
+            times.
     """
 
     attempts: Annotated[int, Meta(ge=1)] | None = None
@@ -71,10 +74,12 @@ class TriggerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     """A trigger; set exactly one of `cron`, `every_s` and `at`.
 
     Attributes:
-        cron: five cron fields, or six with the seconds first, read in the schedule's `timezone`.
-        every_s: interval in elapsed seconds.
-        at: RFC 3339 timestamps; those without an offset are in `timezone`.
-        origin: with `every_s`, its first time, in the format of `at`. Without it, the interval counts from the apply.
+        cron: a cron expression: five fields, or six with the seconds first.
+        every_s: interval of elapsed time, 1 s to 3650 d. It counts from `origin`, or else from the apply that last changed
+            the triggers.
+        at: one or up to 1,000 timestamps in RFC 3339, counted across all triggers. Those without an offset are in
+            `timezone`.
+        origin: with `every_s`, its first time, in the format of `at`. Default: one interval after the apply.
     """
 
     cron: str | None = None
@@ -87,8 +92,10 @@ class CatchUpBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Policy for occurrences that are more than a minute late (misfires).
 
     Attributes:
-        window_s: maximum lateness at which an occurrence still runs.
-        limit: maximum number of late occurrences to run under `all`.
+        window_s: maximum lateness at which an occurrence still runs, inclusive, 1 s to 30 d.
+        policy: `latest` runs the newest misfire, unless a newer occurrence is on time; `all` runs every misfire, up to
+            `limit`; `none` runs none.
+        limit: how many of the newest misfires `all` runs, 1 to 1,000.
     """
 
     window_s: int = 3_600
@@ -101,34 +108,41 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
 
     Attributes:
         cron: see `TriggerBody`, also for `every_s`, `origin` and `at`.
-        triggers: multiple triggers; the schedule is due whenever any of them is.
-        after: a schedule in the same namespace; this one is due whenever a scheduled run of that one succeeds.
-        timezone: IANA name.
-        start: earliest scheduled time, in the format of `at`.
-        end: latest scheduled time.
-        max_runs: total number of occurrences that become runs; null for no limit.
-        exclude: excluded dates and windows (`fencepost docs reference/schedule-file`); `calendar:NAME` refers to a calendar in
-            the same request.
-        jitter_ms: maximum start delay.
-        catch_up: null for the default. Like `overlap` and `on_unknown`, not valid for webhooks.
-        deadline_s: webhooks only: how long after its scheduled time a delivery is retried.
-        expect_s: time without a success after which the schedule is overdue; null to disable.
-        max_concurrent: with overlap `allow`, the maximum number of concurrent runs.
-        queue_limit: with overlap `queue_all`, the maximum number of queued runs.
-        retention_s: how long finished runs are retained.
-        keep: maximum number of finished runs to retain; null to limit by `retention_s` only.
-        shadow: record occurrences without launching them.
-        manual: replaces the trigger; the schedule runs only when it is triggered manually.
+        triggers: a list of up to 16 triggers. The schedule is due whenever any of them is.
+        after: run after each successful scheduled run of the named schedule, in the same namespace.
+        timezone: IANA time zone for `cron`, `at`, `start`, `end` and `exclude`.
+        start: earliest scheduled time, inclusive, in the format of `at`.
+        end: latest scheduled time, inclusive.
+        max_runs: total number of scheduled runs, at least 1. Default: unlimited.
+        dst_gap: daylight saving policy for a local time that the clocks skip.
+        dst_fold: daylight saving policy for a local time that occurs twice.
+        exclude: a list of up to 1,000 exclusions: dates, days of the week, times of day or `calendar:NAME`.
+        jitter_ms: maximum start delay, up to 24 h.
+        catch_up: which missed occurrences run after an outage. Like `overlap` and `on_unknown`, it is not valid for
+            webhooks. Default: the latest, if it is at most an hour late.
+        overlap: what happens to an occurrence if the previous run is unfinished. Default: `"skip"`.
+        pool: the pool whose workers and concurrency limit the runs use. It is defined in this apply or an earlier one.
+        on_unknown: how long an Unknown run blocks the schedule. Default: the policy `hold`, or `prove` for idempotent work.
+        retry: the retry policy. Default: one attempt, or three if idempotent; webhooks retry until `deadline_s`.
+        deadline_s: webhooks only: how long after its scheduled time a delivery is retried, 1 m to 30 d. Default: 24 h.
+        expect_s: report the schedule as overdue after this long without a success, up to 3650 d.
+        max_concurrent: with overlap `allow`, the number of runs at once, 1 to 1,000. Default: 10.
+        queue_limit: with overlap `queue_all`, the number of waiting runs, 1 to 1,000. Default: 100.
+        retention_s: how long finished runs are kept.
+        keep: number of finished runs to keep, at least 1. Default: unlimited.
+        shadow: record occurrences without running them.
+        manual: run only on request, as with `fencepost trigger`. It replaces the trigger.
         params: the parameters that a manual trigger may set, by name.
-        required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved. By
-            default true for manual and `at` schedules, those due at most once a day, and their dependants.
-        idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped.
-            If absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
-        required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
-            or the timeout if that is longer.
-        once: at most one run of this `id` launches for each period, unless a person forces another. Not valid with
+        required: keep each occurrence that fails or is skipped outstanding until it succeeds or is resolved. Default: true
+            for manual and `at` schedules, those due at most once a day, and their dependants.
+        idempotent: whether a repeat is harmless. If true, work that was cut off or lost is retried once it has stopped. If
+            absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
+        required_within_s: required work that is unfinished this long after it fell due is late; up to 3650 d. It implies
+            `required`. Default: 24 h, or the timeout if that is longer.
+        once: launch at most one run of the work `id` for each period `per`, unless a person forces another. Not valid with
             `manual`.
-        shift: moves an occurrence on an excluded date to a business day, instead of skipping it.
+        shift: move an occurrence on an excluded date `to` the previous or next business day, and then `days` further
+            business days, 0 to 20. Default: excluded dates are skipped.
     """
 
     namespace: Name
@@ -172,7 +186,8 @@ class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
     """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly one target.
 
     Attributes:
-        renamed_from: the former name, or up to 8 of them; the stored schedule of that name is renamed.
+        name: a name that is unique in its `namespace`.
+        renamed_from: the former name, or a list of up to 8. The stored schedule of that name is renamed.
     """
 
     command: CommandTarget | None = None
@@ -192,11 +207,13 @@ class EndpointBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     """A destination for a namespace's webhooks and remote jobs.
 
     Attributes:
-        url: the URL, or the name of a secret that contains it.
-        sign_with: names of the signing secrets, newest first; an explicit `[]` sends unsigned requests.
-        headers: additional request headers.
-        timeout_ms: timeout of one request, from connecting to the end of the response.
-        places: maximum number of concurrent attempts.
+        name: a name that is unique in its `namespace`.
+        url: an HTTP or HTTPS URL in ASCII, used verbatim, or a secret that contains it.
+        sign_with: names of up to two signing secrets, newest first; an explicit `[]` sends unsigned requests.
+        headers: extra headers: strings or secrets. They cannot override Fencepost's, and connection headers such as `Host`
+            are rejected.
+        timeout_ms: timeout of one request, from connecting to the end of the response, up to 10 m.
+        places: maximum number of concurrent webhook requests, 1 to 1,000.
     """
 
     namespace: Name
@@ -212,15 +229,17 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A notification rule.
 
     Attributes:
-        namespace: namespace to watch; `*` for all; null for cluster events.
-        on: event types that trigger it.
-        schedules: pattern of schedule names, with `*` and `?`.
-        endpoint: destination, unless `command` is set; `NAMESPACE/NAME` if `namespace` is `*` or null.
-        command: notification command; receives `FENCEPOST_NOTICE` (text) and `FENCEPOST_SUBJECT`.
-        body: `text` for Slack and Mattermost, `events` for programs, or the name of a service.
+        namespace: the namespace to watch, or `*` for all. Omit it for cluster events, such as a lost voter.
+        name: a name that no schedule in the namespace has.
+        on: the event types to report.
+        schedules: a schedule's name, or a pattern with `*` and `?`.
+        endpoint: an endpoint in the same namespace; `NAMESPACE/NAME` if `namespace` is `*` or omitted.
+        command: a command, which receives the text in `FENCEPOST_NOTICE` and the subject in `FENCEPOST_SUBJECT`.
+        body: `text` sends `{"text": "…"}`, for Slack and Mattermost; `events` sends structured events, for programs;
+            `discord`, `teams` and `pagerduty` send that service's format.
         routing_key: the secret that holds the PagerDuty integration key.
-        run_in: namespace in which `command` runs, if `namespace` is `*`.
-        pool: worker pool that sends the notifications.
+        run_in: the namespace in which `command` runs, if `namespace` is `*`.
+        pool: the pool whose workers send the notifications.
     """
 
     namespace: Annotated[str, Meta(max_length=64, pattern=rf"^(\*|{NAME_PATTERN})\Z")] | None = None
@@ -249,7 +268,11 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PoolBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A pool's name and concurrency limit."""
+    """A pool's name and concurrency limit.
+
+    Attributes:
+        limit: maximum number of concurrent attempts, other than notifications; 0 stops new launches.
+    """
 
     name: str
     limit: Annotated[int, Meta(ge=0)]
@@ -406,7 +429,7 @@ class AppliedSchedule(Struct):
 
 
 class PrunedSchedule(Struct):
-    """A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they are held.
+    """A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they are suspended.
 
     Attributes:
         pending_runs: how many of `open_runs` wait for their first or next attempt.

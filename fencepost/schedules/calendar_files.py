@@ -23,7 +23,13 @@ _EXPECTED_FORMAT: Final = '; a date file is TOML with one key, dates = ["2026-12
 
 
 class CalendarForm(Struct, forbid_unknown_fields=True):
-    """A named list of dates, given inline, in a separate file, or both."""
+    """A named list of dates, given inline, in a separate file, or both.
+
+    Attributes:
+        name: a name that is unique in the schedule file.
+        dates: up to 10,000 dates and ranges.
+        file: a file in or below the schedule file's directory, which contains only `dates = [...]`.
+    """
 
     name: str
     dates: list[str] | None = None

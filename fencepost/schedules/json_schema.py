@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.duration import MS_PER, format_duration
-from fencepost.models.definitions import EndpointBody, NotifyBody, PoolBody, ScheduleBody, ScheduleSettings
+from fencepost.models.definitions import EndpointBody, NotifyBody, PoolBody, ScheduleBody, ScheduleSettings, TriggerBody
 from fencepost.models.file_keys import DURATION_KEYS, FILE_KEYS, TRIGGER_KEYS
 from fencepost.runner.calendar import zones
 from fencepost.runner.management.definitions.spelling import STRING_MAPS
@@ -34,14 +34,13 @@ _EXACTLY_ONE: Final[dict[str, list[tuple[str, ...]]]] = {
     "CommandTarget": [("argv", "shell")],
 }
 _ATTRIBUTE: Final = re.compile(r"^ {4}(\w+): (.*(?:\n {8}.*)*)", re.MULTILINE)
-_UNIT: Final = re.compile(r",? (?:in )?(?:elapsed )?(?:milli)?seconds")
 
 
 def schedule_file_schema() -> Schema:
     """Return the JSON Schema of schedule files, in draft 7, which TOML editors support most widely."""
     references, definitions = msgspec.json.schema_components(_SECTIONS.values(), ref_template="#/definitions/{name}")
-    # ScheduleBody inherits its documented fields.
-    definitions["ScheduleBody"]["description"] = inspect.getdoc(ScheduleSettings)
+    documented = (ScheduleSettings, ScheduleBody, TriggerBody)  # each describes some of a schedule's fields
+    definitions["ScheduleBody"]["description"] = "\n".join(inspect.getdoc(each) or "" for each in documented)
     tables = {name: _table_schema(name, _to_toml_schema(each)) for name, each in definitions.items()}
     tables["ScheduleBody"]["description"] = "A schedule: one trigger and one target."
     tables["ScheduleBody"]["properties"]["timezone"]["examples"] = sorted(zones.names())
@@ -89,7 +88,6 @@ def _property_schema(field: str, schema: Schema, description: str) -> Schema:
         schema = {"anyOf": [{"type": "string"}, {"const": 0}], "examples": ["30s", "1h30m", "2 days"]}
         if default is not None:
             schema["default"] = format_duration(default * MS_PER[field.rpartition("_")[2]])
-        description = _UNIT.sub("", description)
     elif field in STRING_MAPS:
         value = schema["additionalProperties"]
         schema["additionalProperties"] = {
@@ -97,7 +95,8 @@ def _property_schema(field: str, schema: Schema, description: str) -> Schema:
         }
     elif "$ref" in schema:
         schema = {"$ref": schema["$ref"]}  # its default is written with field names
-    return schema | ({"description": re.sub(r"\b(None|null)\b", "unset", description)} if description else {})
+    description = re.sub(r"(?<=`)\w+(?=`)", lambda name: FILE_KEYS.get(name[0], name[0]), description)
+    return schema | ({"description": description} if description else {})
 
 
 def _to_toml_schema(part: Any) -> Any:  # noqa: ANN401 - any part of a schema

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.engine.commands.command import INHERITED_VARIABLES
+from tests.project import variable_reference
 from tests.support.examples import write_python_examples
 from tests.support.one_machine import dev
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
@@ -60,11 +61,9 @@ def test_install_commands_use_the_current_version():
 
 def test_every_environment_variable_is_documented():
     page = (DOCS / "reference" / "environment-variables.md").read_text()
-    source = "".join(
-        path.read_text() for top in ("fencepost", "runner", "worker") for path in (ROOT / top).rglob("*.py")
-    )
-    django_settings = {"FENCEPOST_TASK_MODULES"}
-    assert set(re.findall(r"`(FENCEPOST_\w+)`", page)) == set(re.findall(r"FENCEPOST_\w+", source)) - django_settings
+    in_tables = {name for names in variable_reference.GROUPS.values() for name in names}
+    assert in_tables | variable_reference.UNLISTED == variable_reference.variables()
+    assert set(re.findall(r"`FENCEPOST_(\w+)`", page)) == variable_reference.variables() - {"TASK_MODULES"}
     assert f"only `{'`, `'.join(INHERITED_VARIABLES[:-1])}` and `{INHERITED_VARIABLES[-1]}`" in page
 
 

@@ -34,15 +34,16 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
     """A command to run on the worker's host; argv is never passed through a shell.
 
     Attributes:
-        argv: program and arguments, at least the program.
-        env: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
-        cwd: working directory, or None for the worker's own.
-        timeout_ms: how long it may run, milliseconds, or None for no limit.
-        user: user to run as, which the worker's configuration must allow; None for the worker's user.
-        umask: octal umask; None for the worker's.
-        nofile: open file limit per process; None to inherit the worker's original limit.
-        memory_mib: address space limit per process; None for no limit.
-        cpu_s: CPU time limit per process, in seconds; None for no limit.
+        argv: the program and its arguments, run without a shell.
+        env: environment variables, or secrets, to add to those that every command receives.
+        cwd: working directory. Default: the worker's.
+        timeout_ms: time until SIGTERM, with SIGKILL 10 s later.
+        user: run as this user, with its groups and `HOME`, if the worker allows it. Default: the worker's `default_user`,
+            or else the user that runs the worker.
+        umask: the umask, as three octal digits. Default: the worker's.
+        nofile: open file limit per process. Default: the worker's at startup.
+        memory_mib: address space limit per process; allocations beyond it fail. Default: unlimited.
+        cpu_s: CPU time after which a process is killed. Default: unlimited.
     """
 
     argv: Annotated[tuple[str, ...], Meta(min_length=1)]
@@ -60,10 +61,10 @@ class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
     """An HTTP request to an endpoint.
 
     Attributes:
-        endpoint: the name of an endpoint of the schedule's namespace.
-        body: sent byte for byte as UTF-8, the same on every try.
-        method: the HTTP method; POST if omitted. A GET is sent without a body.
-        secret_fields: secrets that the worker adds to the body, a JSON object, by field name.
+        endpoint: an endpoint in the schedule's namespace.
+        body: sent verbatim as UTF-8 on every attempt, up to 32 KiB.
+        method: `GET` (without a body), `POST`, `PUT`, `PATCH` or `DELETE`. Default: POST.
+        secret_fields: secrets that the worker adds to the body, by field name. The body must be a JSON object.
     """
 
     endpoint: Name
@@ -98,13 +99,15 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
     """A Python function to call on a worker that has registered it.
 
     Attributes:
-        task: the name that `@task` gives to the function.
-        args: its arguments by name, as JSON.
-        timeout_ms: how long it may run, milliseconds, or None for no limit.
-        retry_on: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
+        task: the name of a Python task, as given to `@task`.
+        args: keyword arguments, which can be any JSON values, up to 64 KiB.
+        timeout_ms: time until the function is asked to stop. Default: the task's if the client has imported it, or none.
+        retry_on: retry only these exceptions and their subclasses. Default: the task's, or any failure; none if
+            `idempotent` is false.
         unset: written by the Python client: the fields of pydantic models in `args` that the task receives as unset.
         defaults: written by the Python client instead of `unset`: the unset fields that `args` omits, by argument.
-        base64_args: the arguments that hold bytes as Base64. No worker that would take that text for the bytes gets the run.
+        base64_args: written by the Python client: the arguments that hold bytes as Base64. Only a worker that decodes them
+            gets the run.
     """
 
     task: Name
@@ -120,9 +123,9 @@ class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="k
     """A job for a remote engine: a service that runs jobs and reports their status.
 
     Attributes:
-        endpoint: name of an endpoint in the schedule's namespace.
-        body: request body, sent verbatim as UTF-8.
-        timeout_ms: run time after which the job is asked to stop; None for no limit.
+        endpoint: an endpoint in the schedule's namespace.
+        body: sent verbatim as UTF-8, up to 32 KiB.
+        timeout_ms: time until the service is asked to stop the job.
     """
 
     endpoint: Name
@@ -135,16 +138,16 @@ class PodTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind
 
     Attributes:
         image: the image of the pod's only container.
-        command: replaces the image's entrypoint; passed literally.
-        args: replaces the image's arguments; passed literally.
-        env: variables for every container; passed literally.
-        resources: the container's `requests` and `limits`.
+        command: with `image`, replaces its entrypoint; passed literally.
+        args: with `image`, replaces its arguments; passed literally.
+        env: variables for every container, which override those in `spec`; passed literally.
+        resources: with `image`, the container's `requests` and `limits`.
         spec: a Kubernetes PodSpec, instead of `image`.
-        namespace: the Kubernetes namespace; by default the first that the worker allows.
-        service_account: the pod's service account; by default the first that the worker allows.
+        namespace: the Kubernetes namespace. Default: the first that the worker allows.
+        service_account: the pod's service account, unless `spec` names one. Default: the first that the worker allows.
         labels: the pod's labels.
         annotations: the pod's annotations.
-        timeout_ms: time from its creation until the pod is deleted; None for no limit.
+        timeout_ms: time until the pod is deleted, including scheduling and image pulls.
     """
 
     image: str | None = None

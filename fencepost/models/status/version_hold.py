@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Final
 
-HOLD_VARIABLE: Final = "FENCEPOST_HOLD_CLUSTER_VERSION"
-RELEASE_HOLD: Final = "To release the hold, unset the variable and restart those voters one at a time"
+HOLD_VARIABLE: Final = "FENCEPOST_HOLD_CLUSTER_VERSION"  # Keeps the cluster version from rising above this number, so that an upgrade can be rolled back. The packaged units read it from `/etc/default/fencepost`.
+RELEASE_HOLD: Final = "To unpin the version, unset the variable and restart those voters one at a time"
 
 
 def describe_holders(held_versions: Mapping[str, int]) -> str:

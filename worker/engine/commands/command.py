@@ -464,17 +464,19 @@ def attempt_environment(claim: Claim, token: int) -> dict[str, str]:
     """Return the FENCEPOST_* variables that identify the attempt. A schedule cannot override them."""
     binding = claim.binding
     variables = {
-        "FENCEPOST_NAMESPACE": binding.namespace,
-        "FENCEPOST_SCHEDULE": claim.schedule,
-        "FENCEPOST_SCHEDULE_ID": binding.schedule_id,
-        "FENCEPOST_SCHEDULED_FOR": claim.scheduled_for,
-        "FENCEPOST_RUN_ID": binding.run_id,
-        "FENCEPOST_ATTEMPT": str(binding.attempt),
-        "FENCEPOST_FENCING_TOKEN": str(token),
-        "FENCEPOST_IDEMPOTENCY_KEY": claim.idempotency_key,
+        "FENCEPOST_NAMESPACE": binding.namespace,  # The schedule's namespace.
+        "FENCEPOST_SCHEDULE": claim.schedule,  # The schedule's name.
+        "FENCEPOST_SCHEDULE_ID": binding.schedule_id,  # The schedule's ID.
+        "FENCEPOST_SCHEDULED_FOR": claim.scheduled_for,  # The scheduled time in UTC, in RFC 3339.
+        "FENCEPOST_RUN_ID": binding.run_id,  # The run ID.
+        "FENCEPOST_ATTEMPT": str(binding.attempt),  # The attempt's number.
+        "FENCEPOST_FENCING_TOKEN": str(token),  # A number that increases with every permit to launch an attempt.
+        "FENCEPOST_IDEMPOTENCY_KEY": claim.idempotency_key,  # The same for every attempt of a run. Pass it to other systems, so that they can drop duplicates.
     }
     if local_time := scheduled_local_time(claim):
+        # The scheduled time in the schedule's zone, such as `2026-07-02T00:30:00+01:00`. Unset if the local time is unknown.
         variables["FENCEPOST_SCHEDULED_FOR_LOCAL"] = local_time.isoformat()
+        # The local time to which `shift` moved the run. If it was not moved, the same as `FENCEPOST_SCHEDULED_FOR_LOCAL`.
         variables["FENCEPOST_SHIFTED_TO"] = (shifted_local_time(claim) or local_time).isoformat()
     return variables
 
