@@ -120,11 +120,12 @@ def test_a_start_that_drops_a_month_makes_it_outstanding_after_a_test():
     assert counts_of(plan)["omitted periods: outstanding"] == 1
 
 
-def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out():
+@pytest.mark.parametrize(("before", "outcome"), [([], "outstanding"), ([(1, "prune")], "named in a warning")])
+def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out(before, outcome):
     shape = {key: key == "is_required" for key in SHAPE_ODDS}
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "day", shape)
-    plan = careless_plan([define, (1, "edit", {"day": 5, "version": 2, "rename": ["payment", "pruned"]})])
-    assert counts_of(plan)["omitted periods: outstanding"] == 1
+    plan = careless_plan([define, *before, (1, "edit", {"day": 5, "version": 2, "rename": ["payment", "pruned"]})])
+    assert counts_of(plan)[f"omitted periods: {outcome}"] == 1
 
 
 @pytest.mark.parametrize(("is_test", "outstanding"), [(False, 0), (True, 1)])

@@ -97,9 +97,10 @@ async def test_an_interval_keeps_its_order_across_a_dst_change():
     assert payroll.moved("10-25") == "10-26 10:00"
 
 
+@pytest.mark.parametrize("required", [None, False])
 @pytest.mark.parametrize("shift", [NEXT, PREVIOUS])
-async def test_an_occurrence_without_a_business_day_is_outstanding_and_can_be_backfilled(shift):
-    payroll = await Payroll.declared(shift, required=None, exclude=["2026-01-24..2026-03-28"], cron="0 9 25 2,4 *")
+async def test_an_occurrence_without_a_business_day_is_outstanding_and_can_be_backfilled(shift, required):
+    payroll = await Payroll.declared(shift, required=required, exclude=["2026-01-24..2026-03-28"], cron="0 9 25 2,4 *")
     payroll.live_until("05-01")
     assert (payroll.payments, payroll.outstanding()) == ([("04-25", "04-25")], {"02-25": "no_business_day"})
     await payroll.in_range("backfill", "02-25", include_skipped=True)
