@@ -349,6 +349,8 @@ JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
 JOB_RUN: Final = f"schedule GLOB '{JOB_PREFIX}*'"
 KEEPS_SCHEDULE_BUSY: Final = f"ended_ms IS NULL AND NOT {JOB_RUN}"
 """SQL: the run is unfinished, and belongs to a schedule or a notification rule."""
+RUN_SCHEDULE: Final = f"IIF({JOB_RUN}, schedule, (SELECT name FROM schedules WHERE schedule_id = runs.schedule_id))"  # noqa: S608 -- constants alone
+"""SQL: the current name of a run's schedule. A rename does not change the column `schedule`, and no job is renamed."""
 RUN_TASK: Final = "IFNULL('endpoint:' || endpoint, needs)"
 SPEC_TASK: Final = "IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'), json_extract(spec, '$.target.task'))"
 RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"

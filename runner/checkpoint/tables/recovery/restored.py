@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery.attestable import IN_SLICE, RUN_NAMESPACE, Namespaces
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, RESTORES, SPEC_NOT_IDEMPOTENT
+from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, RESTORES, RUN_SCHEDULE, SPEC_NOT_IDEMPOTENT
 
 _HAS_ATTEMPT: Final = "SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
 _RERUN_WAS_GIVEN_UP: Final = (
@@ -43,7 +43,7 @@ _MAY_HAVE_RESULT: Final = (
     f"lost_result IS NOT NULL OR EXISTS ({_HAS_ATTEMPT} AND attempts.state != 'Failed'"
     " AND (worker != '' OR result IS NOT NULL OR instr(evidence, char(10))))"
 )
-_ATTESTED: Final = f"SELECT run_id, namespace, schedule, {_IS_REPEATABLE}, {_MAY_HAVE_RESULT}"
+_ATTESTED: Final = f"SELECT run_id, namespace, {RUN_SCHEDULE}, {_IS_REPEATABLE}, {_MAY_HAVE_RESULT}"
 _LISTED: Final = "(SELECT value FROM json_each(:listed))"
 _NEXT_QUIESCED: Final = (
     "SELECT run_id FROM runs INDEXED BY runs_by_state WHERE state = 'Quiesced' AND run_id > ? ORDER BY run_id LIMIT ?"

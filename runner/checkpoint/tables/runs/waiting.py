@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     NOT_DELIVERY,
     NOT_HELD,
     NOT_JOB,
+    RUN_SCHEDULE,
 )
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.params import default_target, has_required_params
@@ -108,7 +109,7 @@ _ENDPOINT_IS_WELL: Final = """EXISTS (
     AND NOT off AND rests_until_ms IS NULL)"""
 _IS_READY: Final = f"occurrence NOT GLOB '{NOTIFICATION_PREFIX}*' AND (beside OR {_HAS_TURN}) AND ({NOT_DELIVERY} OR {_ENDPOINT_IS_WELL})"
 _RUNS: Final = f"""
-    SELECT -1, run_id, {_payload("runs")}, namespace, schedule, pool, run_id,
+    SELECT -1, run_id, {_payload("runs")}, namespace, {RUN_SCHEDULE}, pool, run_id,
         IIF(state = 'Pending' AND {_IS_READY}, MAX(not_before_ms, created_ms), NULL), NOT beside,
         IIF(state = 'Pending' OR EXISTS (
             SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND n > {FAILED_STARTS}

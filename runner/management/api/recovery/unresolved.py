@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     IS_REQUIRED_OR_DEFAULT,
     JOB_RUN,
     NOT_DELIVERY,
+    RUN_SCHEDULE,
     RUN_TASK,
 )
 from fencepost.runner.ids import format_timestamp
@@ -35,7 +36,8 @@ from fencepost.worker.protocol.worker_pod import WorkerPod
 
 _IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
 _WORK: Final = (
-    f"(SELECT namespace || '/' || IIF({JOB_RUN}, {RUN_TASK}, schedule) FROM runs WHERE runs.run_id = attempts.run_id)"
+    f"(SELECT namespace || '/' || IIF({JOB_RUN}, {RUN_TASK}, {RUN_SCHEDULE})"
+    " FROM runs WHERE runs.run_id = attempts.run_id)"
 )
 """SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
 _HOLDING: Final = (

@@ -11,7 +11,8 @@ from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.checkpoint.tables.recovery import attestable
+from fencepost.runner.checkpoint.tables.recovery import attestable, restored
+from fencepost.runner.checkpoint.tables.runs import waiting
 from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.management.api.recovery.recovery_routes import list_attestable
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
@@ -146,3 +147,19 @@ async def test_a_rewind_keeps_the_period_that_a_retimed_schedule_missed(is_upstr
     for item in items:
         await site.follow(item["resolve_command"])
     assert (await site.items(), site.work()) == ([], [])
+
+
+async def test_the_status_gives_an_unfinished_run_the_current_name_of_its_schedule():
+    site = await site_with()
+    run_id = site.due(1)
+    await site.apply(schedule("pay", renamed_from="payout"))
+    listed, _ = waiting.read_waiting(site.db, waiting.START, 10, site.clock.now_ms)
+    assert [each.name for each in listed if each.run_id == run_id] == ["pay"]
+    site.launch(run_id)
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.live.machine.clear_caches()
+    (host,) = (await site.get("/v1/status"))["unresolved_hosts"]
+    assert host["work"] == ["demo/pay"]
+    site.clock.now_ms += DAY_MS
+    attest(site, run_id)
+    assert [each.schedule for each in restored.attested_among(site.db, [run_id])] == ["pay"]
