@@ -51,6 +51,11 @@ def may_repeat_occurrence(run: AnyRun) -> bool:
     return is_manual(run) and not is_of_job(run)
 
 
+def needs_its_schedule(run: ShowForm) -> bool:
+    """Return whether a run cannot be rerun while its schedule is deleted."""
+    return not is_of_job(run) and not run.endpoint
+
+
 def find_twins(runs: Sequence[RunForm | ShowForm], parameters: Mapping[str, str]) -> set[str]:
     """Return the manual runs that may be for the work of another of these. One answer would run it twice.
 

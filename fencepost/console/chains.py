@@ -9,6 +9,7 @@ from fencepost.client.grouping import group_by
 from fencepost.client.records import IN_PROGRESS, parameter_assignments, schedule_of
 from fencepost.console.account import Fetched
 from fencepost.models.calls import Read
+from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED
 from fencepost.models.outstanding.resolutions import DONE
 from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import RunForm, ShowForm
@@ -21,7 +22,6 @@ MAX_SCHEDULES: Final = 200
 MAX_MANUAL: Final = 1_000
 """Likewise, the further manual runs of schedules that have several."""
 CONCURRENCY: Final = 20
-_GONE: Final = frozenset({"no_such_schedule", "schedule_deleted"})
 
 
 class Doubted(NamedTuple):
@@ -54,11 +54,14 @@ class ChainCheck(NamedTuple):
 
 async def check_rerun(run: ShowForm, fetch: Fetch) -> ChainCheck:
     schedule = None
-    if chain_rules.may_repeat_occurrence(run):
+    if chain_rules.needs_its_schedule(run):
         fetched = await fetch(api.schedules(schedule=schedule_of(run)))
-        if fetched.error is not None and fetched.code not in _GONE:
-            return ChainCheck(f"Its schedule could not be read: {fetched.error}")
-        schedule = next(iter(fetched.rows), None)
+        if fetched.code == "schedule_deleted":
+            return ChainCheck(SCHEDULE_IS_DELETED)
+        if chain_rules.may_repeat_occurrence(run):
+            if fetched.error is not None and fetched.code != "no_such_schedule":
+                return ChainCheck(f"Its schedule could not be read: {fetched.error}")
+            schedule = next(iter(fetched.rows), None)
     if awaited := chain_rules.find_awaited(run, schedule):
         return ChainCheck(awaited.caution, awaited.run_id)
     times = [run.scheduled_for] if run.scheduled_for else []

@@ -36,7 +36,14 @@ from fencepost.cli.recover.wording import (
 )
 from fencepost.cli.text import outstanding_text
 from fencepost.client import api, review
-from fencepost.client.chain_rules import Awaited, doubted_dependants, find_awaited, find_twins, may_repeat_occurrence
+from fencepost.client.chain_rules import (
+    Awaited,
+    doubted_dependants,
+    find_awaited,
+    find_twins,
+    may_repeat_occurrence,
+    needs_its_schedule,
+)
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import (
@@ -53,6 +60,7 @@ from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemRes
 from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED
 from fencepost.models.outstanding.resolutions import RESOLVABLE, RESOLVE, ResolveBody
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.rerun.marks import OUTDATED, Mark
@@ -128,14 +136,36 @@ class RunTopic:
             name = self._name([runs.pop(number) for number in moved])
             self._session.dialog.show(f"{name}: run again meanwhile, without success. The next call asks about them.")
         twins = find_twins(list(runs.values()), self._arguments)
-        return [self._item(number, run, has_twin=run.run_id in twins) for number, run in runs.items()]
+        deleted = self._find_deleted(runs)
+        return [
+            self._item(number, run, has_twin=run.run_id in twins, is_deleted=schedule_of(run) in deleted)
+            for number, run in runs.items()
+        ]
+
+    def _find_deleted(self, runs: Mapping[int, ShowForm]) -> set[str]:
+        """Return the deleted schedules of these runs. One whose run was listed with a command is not read."""
+        names = set()
+        for number, run in runs.items():
+            advice = self._listed[number - 1].advice
+            if needs_its_schedule(run) and not (advice and advice.action):
+                names.add(schedule_of(run))
+        return {name for name in names if self._is_deleted(name)}
+
+    def _is_deleted(self, name: str) -> bool:
+        try:
+            self._session.read(api.schedules(schedule=name))
+        except NoResponse:
+            raise
+        except Failure as error:
+            return error.code == "schedule_deleted"
+        return False
 
     def _has_left_group(self, number: int, run: ShowForm) -> bool:
         """A run that was launched again since it was listed may have failed in another way."""
         listed = self._listed[number - 1].run
         return listed is None or review.version_of(listed) != review.version_of(run)
 
-    def _item(self, number: int, run: ShowForm, *, has_twin: bool) -> Item[ShowForm]:
+    def _item(self, number: int, run: ShowForm, *, has_twin: bool, is_deleted: bool) -> Item[ShowForm]:
         label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
         period = f"for {run.period.label}" if run.period else ""
         texts = [run.schedule if self._spans_schedules else "", label, period, self._arguments[run.run_id]]
@@ -156,7 +186,7 @@ class RunTopic:
             version=(run.mark, run.state, review.version_of(run), run.resolution),
             stands_alone=self._has_left_group(number, run),
             cautions=cautions,
-            obstacle=tuple(_describe_override(run)),
+            obstacle=(SCHEDULE_IS_DELETED,) if is_deleted else tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
             runs_alone=has_twin or _raised_permanent_error(run),
             awaits_run=awaited.run_id if awaited else None,

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.once import UPSTREAM_SETTLED
-from fencepost.models.outstanding.outstanding_work import OutstandingForm, OutstandingGroupForm
+from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED, OutstandingForm, OutstandingGroupForm
 from fencepost.models.outstanding.resolutions import Outcome
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.periods import period_label
@@ -82,7 +82,6 @@ _ASK_OWNER: Final = (
     "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
 )
 _CHANGED: Final = "It changed while this list was read; see `fencepost show {}`."
-_DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
 _EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
 _UNKNOWN_TIMES: Final = (
     "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
@@ -310,7 +309,7 @@ def _advise_rerun(commit: Commit, run: Run, is_running: IsStillRunning) -> _Advi
         return _Advice(_sentences(_OVERRIDES, EDITED if has_earlier_definition(commit, run) else None), None, doubt)
     if refusal is not None or is_listed is None:
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
-        obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else _DELETED
+        obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else SCHEDULE_IS_DELETED
         return _Advice(obstacle, None, caution_reasons_of_run(db, run))
     action, doubt, choice = rerun_action(commit, run)
     if choice is not None:
@@ -349,7 +348,7 @@ def _advise_backfill(
     if verdict.launch is Launch.POSSIBLE:
         return _advise_override(db, schedule, skip, verdict.reason, version)
     obstacles = {
-        _DELETED: schedule.deleted_ms is not None,
+        SCHEDULE_IS_DELETED: schedule.deleted_ms is not None,
         "A clock rewind left it in the future. It can be run or resolved after its time.": _is_in_future(
             db, schedule, skip
         ),

@@ -426,7 +426,9 @@ def test_work_of_a_deleted_schedule_can_be_resolved_but_not_run():
     site.fail(site.due(1))
     site.skip(2, 3)
     asyncio.run(site.named("/v1/delete"))
-    assert "the schedule was deleted" in Person(site.voter, *RUN, "r", "").summary
+    person = Person(site.voter, "", "")
+    assert "Its schedule was deleted" in person.summary
+    assert ["run" in each.choices for each in person.prompts] == [False, False]
     assert Person(site.voter, *UNNEEDED, *UNNEEDED, "2").code == 0
     assert not problems_of_work(site)
 

@@ -277,3 +277,13 @@ async def test_enter_in_a_field_does_not_send_a_rerun_without_its_tick():
         await window.press("#question [name=because]", "Enter")
         await window.wait_for_selector("#question .outcome")
     assert waiting(work) == {load}
+
+
+async def test_no_dialog_offers_to_rerun_the_work_of_a_deleted_schedule():
+    work = await site_with(schedule(idempotent=False))
+    run_id = stop(work, work.launch(work.due(1)))
+    await work.named("/v1/delete")
+    async with serve(work) as site:
+        await site.sign_in()
+        for path in ("review", f"act/rerun?run_id={run_id}"):
+            assert "Its schedule was deleted" in await site.get(path)
