@@ -30,16 +30,16 @@ def format_resolved(result: Resolved | RangeResolved) -> Page:
     hints = dependant_hints(cautioned_commands(result.actions, result.commands))
     again = " (earlier request with this key)" if result.again else ""
     if isinstance(result, PeriodResolved):
-        return [Good(f"done{again}"), *_period_lines(result), *hints]
+        return [Good(f"done{again}"), *_period_lines(result), *_warnings(result), *hints]
     if isinstance(result, RangeResolved):
         status = Good(f"done{again}") if result.changed else Bad(f"nothing was changed{again}")
-        return [status, *_range_lines(result, "changed", "left"), *hints]
+        return [status, *_range_lines(result, "changed", "left"), *_warnings(result), *hints]
     change = "is no longer resolved" if result.resolution is None else f"is {result.resolution.summary}"
     return [Good(f"done{again}"), f"run {result.run_id} ({result.state}) {change}", *hints]
 
 
 def range_preview(preview: RangePreview) -> Page:
-    lines = list(_range_lines(preview, "would change", "would leave"))
+    lines = [*_range_lines(preview, "would change", "would leave"), *_warnings(preview)]
     return lines if preview.changed else [Bad("nothing would be changed"), *lines]
 
 
@@ -73,8 +73,10 @@ def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) 
         yield f"{left}: {_describe_times(each)} ({_LEFT.get(each.why, '{why}').format(why=each.why, run_id=each.run_id)})"
     if not result.changed and not result.left:
         yield "no unsuccessful occurrences in this range"
-    for warning in result.warnings or ():
-        yield Bad(f"warning: {warning}")
+
+
+def _warnings(result: RangePreview | RangeResolved) -> list[Part]:
+    return [Bad(f"warning: {warning}") for warning in result.warnings or ()]
 
 
 def _describe_times(occurrences: OccurrencesForm) -> str:

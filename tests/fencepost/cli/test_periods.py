@@ -279,6 +279,13 @@ async def confirm(pages, action, period, **choices):
     return await (await pages.post(f"act/{action}", because="agreed", **fields, **choices)).text()
 
 
+async def test_the_console_warns_that_a_resolved_period_was_paid():
+    site = await varied_periods()
+    async with console((site.voter, site.follower)) as pages:
+        await pages.sign_in()
+        assert "which has succeeded" in await confirm(pages, "resolve-period", site.date(0), outcome="not_needed")
+
+
 async def test_the_console_triggers_and_resolves_a_listed_period():
     site = await varied_periods()
     async with console((site.voter, site.follower)) as pages:

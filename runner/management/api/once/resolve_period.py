@@ -1,7 +1,7 @@
 """Turns a named period into the operation that resolves it."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import date
 from functools import partial
 from typing import Any
@@ -9,7 +9,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.outstanding.resolutions import UNDO, ResolvePeriodBody
+from fencepost.models.outstanding.resolutions import DONE, UNDO, ResolvePeriodBody
+from fencepost.models.periods import parse_period
+from fencepost.runner.checkpoint.apply.once.holders import holding_of
 from fencepost.runner.checkpoint.apply.once.resolve_period import check_period
 from fencepost.runner.checkpoint.apply.schedules.schedule_changes import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -20,6 +22,7 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import local_date
+from fencepost.runner.management.advice.once.period_holders import describe_holder
 from fencepost.runner.management.advice.once.trigger_period import TriggerPeriod
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.dry_run import dry_run
@@ -42,7 +45,24 @@ def parse(body: ResolvePeriodBody, principal: Principal) -> DeferredChange:
 
 def _change(commit: Commit, op: ResolvePeriod, report: Mapping[str, Any]) -> Change:
     """A period has one run of each dependant, so only its first occurrence gets their backfills."""
-    return change_with_advice(commit, op, {"changed": report.get("changed", [])[:1]})
+    warnings = list(_paid_period_warnings(commit, op, report.get("period", "")))
+    return change_with_advice(commit, op, {"changed": report.get("changed", [])[:1]}, warnings)
+
+
+def _paid_period_warnings(commit: Commit, op: ResolvePeriod, label: str) -> Iterator[str]:
+    """Warn if a run has already succeeded in the period. The person may mean another one, or may have paid it twice."""
+    schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
+    if op.outcome == UNDO or schedule is None or not (once := schedule.spec.once):
+        return
+    if (day := parse_period(once.per, label)) is None:  # the key has a refusal, or `per` has changed since
+        return
+    holders = holding_of(commit, op.namespace, once, day).holders
+    if success := next((each for each in holders if each.result == "succeeded"), None):
+        risk = "check that the work was not done twice" if op.outcome == DONE else "this does not undo that work"
+        yield (
+            f"{label} is already held by {describe_holder(success)}; {risk}. If you meant another period, undo this"
+            " resolution, and resolve that one"
+        )
 
 
 def _prepare(

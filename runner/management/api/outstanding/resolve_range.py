@@ -72,22 +72,26 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
     return Read(preview) if body.dry_run else DeferredChange(prepare, retry=repeat)
 
 
-def change_with_advice(commit: Commit, op: ResolveRange, report: Mapping[str, Any]) -> Change:
-    """Return the change whose response has the warnings and the dependants' backfills for its report."""
+def change_with_advice(
+    commit: Commit, op: ResolveRange, report: Mapping[str, Any], warnings: Sequence[str] = ()
+) -> Change:
+    """Return the change whose response has `warnings`, and the warnings and dependants' backfills for its report."""
     db = commit.tables
     schedule = queries.schedule_named(db, op.namespace, op.name)
     ends_ms = sorted({at_ms for each in _spans_done(op, report) for at_ms in (each.first_ms, each.last_ms)})
     actions = backfills_after(commit, schedule, ends_ms) if schedule is not None and ends_ms else []
-    fields = response_fields(actions) | _warning_fields(db, op, report)
+    fields = response_fields(actions) | _warning_fields(db, op, report, warnings)
     return Change(lambda operation, _: replace(op, operation=operation), fields)
 
 
-def _warning_fields(db: sqlite3.Connection, op: ResolveRange, report: Mapping[str, Any]) -> dict[str, object]:
+def _warning_fields(
+    db: sqlite3.Connection, op: ResolveRange, report: Mapping[str, Any], others: Sequence[str] = ()
+) -> dict[str, object]:
     """Return the response's `warnings` for the report of a resolution, if it has any."""
     schedule = queries.schedule_named(db, op.namespace, op.name)
-    if op.outcome != DONE or schedule is None:
-        return {}
-    warnings = list(uncounted_work_warnings(db, schedule, [each.first_ms for each in _spans_done(op, report)]))
+    warnings = list(others)
+    if op.outcome == DONE and schedule is not None:
+        warnings += uncounted_work_warnings(db, schedule, [each.first_ms for each in _spans_done(op, report)])
     return {"warnings": warnings} if warnings else {}
 
 

@@ -258,6 +258,21 @@ def test_the_coming_occurrence_of_a_resolved_period_is_skipped_and_needs_nobody(
     assert "done: shop/pay, period 2021-04".replace("done", outcome.replace("-", " ")) in shop.cli("events --limit 500")
 
 
+@pytest.mark.parametrize("outcome", ["done", "not-needed"])
+@pytest.mark.parametrize("is_paid_early", [False, True])
+def test_resolving_a_paid_period_warns_and_names_its_run(outcome, is_paid_early):
+    shop = OnceShop(**MONTHLY)
+    if is_paid_early:
+        trigger(shop, "2021-03")
+    else:
+        shop.go_to(MARCH, 12)
+    (paid,) = shop.client.runs(state="Succeeded")
+    printed = resolve(shop, "2021-03", outcome)
+    assert re.search(f"warning: 2021-03 is already held by .*{paid.run_id}, which has succeeded", printed)
+    assert "warning" not in resolve(shop, "2021-03", "undo") + resolve(shop, "2021-04", outcome)
+    assert (shop.paid_until(MAY), shop.outstanding()) == ([MARCH, MAY], [])
+
+
 def test_a_corrected_resolution_holds_through_two_edits_of_once():
     shop = OnceShop(**MONTHLY)
     resolve(shop, "2021-04", "not-needed")
