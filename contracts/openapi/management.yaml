@@ -9088,7 +9088,8 @@ components:
           items:
             $ref: '#/components/schemas/ActionForm'
         warnings:
-          description: that work which is done does not count toward `max_runs`; omitted if there are none.
+          description: that a run has already succeeded in the period, or that work which is done does not count
+            toward `max_runs`; omitted if there are none.
           type: array
           items:
             type: string

@@ -182,6 +182,8 @@ class PeriodResolved(RangeResolved, kw_only=True):
     """The period whose resolution was stored or removed. `changed` includes its scheduled runs, with their states.
 
     Attributes:
+        warnings: that a run has already succeeded in the period, or that work which is done does not count toward
+            `max_runs`; omitted if there are none.
         manual_runs: the period's manual runs whose resolution was stored or removed.
         skips: the time of its coming occurrence, which will be skipped; omitted if there is none.
         outstanding: the time of its past occurrence, if that is outstanding after an undo; otherwise omitted.
