@@ -197,10 +197,11 @@ def test_a_pruned_schedule_keeps_its_pause_under_the_name_of_one_that_was_delete
     assert (site.names(), launched(site)) == ({returning["name"]}, [])
 
 
+@pytest.mark.parametrize("declared", [{}, {"idempotent": True}])
 @pytest.mark.parametrize("source", [{"source": "code"}, {"source": "file"}, {"source": "client"}])
-def test_a_rename_is_refused_if_the_old_schedule_would_stay_under_another_source(site, source):
-    site.send(OLD, **source)
-    copy, options = hourly("new", "pay"), "--set shop --prune"
+def test_a_rename_is_refused_if_the_old_schedule_would_stay_under_another_source(site, source, declared):
+    site.send(OLD | declared, **source)
+    copy, options = hourly("new", "pay", **declared), "--set shop --prune"
     for mode in ("--dry-run", "--yes"):
         assert "add renamed_from" in site.deploy(code=[copy], options=f"{options} {mode}", status=1)
     site.deploy(code=[hourly("half-past", "pay", cron="30 * * * *")], options=f"{options} --yes")
