@@ -51,8 +51,9 @@ def _surviving_work(arguments: Namespace, result: ScheduleDeleted, shell: Shell)
     with suppress(Failure, KeyboardInterrupt):
         if shell.client.read(api.runs(schedule=name, outstanding=True, limit=1)).value:
             yield (
-                "its outstanding work remains, and cannot run now; apply the schedule again to run that work, or"
-                f" resolve it; to list it: fencepost runs --outstanding --schedule {name}"
+                "its outstanding work remains, and cannot run now; to run that work, apply the schedule again, in place"
+                " of any that has replaced it; otherwise resolve it;"
+                f" to list it: fencepost runs --outstanding --schedule {name}"
             )
 
 

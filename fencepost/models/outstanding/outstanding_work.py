@@ -15,7 +15,9 @@ from fencepost.models.rerun.reasons import ReasonForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
-SCHEDULE_IS_DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
+SCHEDULE_IS_DELETED: Final = (
+    "Its schedule was deleted, so it cannot run until that is applied again, in place of any that has replaced it."
+)
 _CHECK_EACH: Final = (
     "Check each occurrence: the range covers all {:,}, so narrow it to resolve only those that were done."
 )

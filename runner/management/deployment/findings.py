@@ -84,6 +84,7 @@ class Code(StrEnum):
     MAY_HAVE_MISSED = auto()
     MISSED_WHILE_PRUNED = auto()
     MISSED_WHILE_REPLACED = auto()
+    RETURNS_BESIDE_REPLACEMENT = auto()
     REVIVAL_GAP = auto()
 
     # Dependants
@@ -203,6 +204,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.MAY_HAVE_MISSED: _WARNING,
     Code.MISSED_WHILE_PRUNED: _WARNING,
     Code.MISSED_WHILE_REPLACED: _WARNING,
+    Code.RETURNS_BESIDE_REPLACEMENT: _WARNING,
     Code.REVIVAL_GAP: _WARNING,
     # Dependants
     Code.FROZEN_REQUIRED_WORK: _REFUSAL,

@@ -103,6 +103,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
     Check(_check_plan),
     Check(copies.check_copies, retry=copies.check_copies),
     Check(replacements.check_replacements),
+    Check(replacements.check_returns),
     Check(targets.check_calls, retry=targets.check_calls),
     Check(sources.check_sources),
     Check(omissions.check_omissions),

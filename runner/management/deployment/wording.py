@@ -42,7 +42,12 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     ),
     Code.OUTSTANDING_DELETED: (
         "{schedule}: its outstanding work ({count:,} in all) cannot run once it is deleted;"
-        " apply it again to run that work, or resolve it; see `fencepost runs --outstanding`"
+        " to run that work, apply it again, in place of any schedule that has replaced it; otherwise resolve it;"
+        " see `fencepost runs --outstanding`"
+    ),
+    Code.RETURNS_BESIDE_REPLACEMENT: (
+        "{schedule}: returns beside {other}, which replaced it and does the same work, so that work runs at the times"
+        " of both; unless both should run, remove one and apply with --prune"
     ),
     Code.OMITTED: (
         "{schedule}: last applied from {source}, and left running although this apply omits it;"

@@ -1,8 +1,4 @@
-"""Points out a new payment that may be a pruned one with another name, other arguments and other times.
-
-Nothing links the two, so the new one may repeat the current period. One tenant leaving as another arrives looks the same,
-which is why this is only a note.
-"""
+"""Finds the risks of a payment that replaces a pruned one, without a rename that links the two."""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator
@@ -19,7 +15,7 @@ from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, ScheduleSpec
-from fencepost.runner.target_fields import program_of
+from fencepost.runner.target_fields import program_of, work_of
 
 _MAX_PAIRS_PER_PROGRAM: Final = 4
 """More pairs of a new and a pruned schedule suggest that the program has a schedule for each tenant."""
@@ -28,6 +24,10 @@ _MAX_PAIRS: Final = 20
 
 
 def check_replacements(context: Context) -> Iterator[Finding]:
+    """Find each new payment that may be a pruned one with another name, other arguments and other times.
+
+    It may repeat the current period. One tenant leaving as another arrives looks the same, so this is only a note.
+    """
     if not context.plan.removed:
         return
     for new, old in islice(_find_pairs(context.op, context.plan, context.commit.version), _MAX_PAIRS):
@@ -44,6 +44,28 @@ def check_replacements(context: Context) -> Iterator[Finding]:
         else:
             continue
         yield Finding(Code.POSSIBLE_REPLACEMENT, new.qualified_name, facts)
+
+
+def check_returns(context: Context) -> Iterator[Finding]:
+    """Find each pruned payment that is declared again, together with the schedule that took over its work.
+
+    Two declarations usually show that both are meant to run. Here, the old one may be back only for its outstanding work.
+    """
+    plan = context.plan
+    returning = {}
+    for spec in plan.created(context.op.schedules):
+        row = plan.rows.get(spec.full_name)
+        if row is not None and row.was_pruned and is_not_idempotent(spec, context.commit.version):
+            returning[spec.namespace, row.deleted_ms, work_of(default_target(spec))] = spec
+    if not returning:
+        return
+    for spec in context.op.schedules:
+        row = plan.live_row(spec)
+        if row is None or spec.is_rule:
+            continue
+        # The apply that pruned the one created the other.
+        if old := returning.get((spec.namespace, row.created_ms, work_of(default_target(spec)))):
+            yield Finding(Code.RETURNS_BESIDE_REPLACEMENT, old.qualified_name, {"other": spec.qualified_name})
 
 
 def _find_pairs(op: Apply, plan: Deployment, version: int) -> Iterator[tuple[ScheduleSpec, Schedule]]:

@@ -134,6 +134,35 @@ def test_rolling_back_a_replacement_reports_no_gap_on_a_day_that_has_run(site):
     assert (payments_per_day(site), outstanding(site)) == ([1, 1, 1], [])
 
 
+def test_the_outstanding_work_of_a_replaced_schedule_runs_without_a_second_payment(site):
+    begin(site, [job()], 7)
+    site.advance(DAY + 13, work=True)  # an outage: today's 10:00 is missed
+    assert "in place of any schedule that has replaced it" in deploy(site, Edit([job(4, "new")], "--prune"))
+    deploy(site, Edit([job()], "--prune"))
+    (item,) = json.loads(site.cli("runs --outstanding --json"))
+    site.cli(item["outstanding"]["action"]["command"].removeprefix("fencepost "))
+    finish_third_day(site, 13)
+    assert (payments_per_day(site), outstanding(site)) == ([1, 1, 1], [])
+
+
+@pytest.mark.parametrize(
+    ("replacement", "is_warned"),
+    [(job(16, "new"), True), (job(16, "new", "other"), False), (job(16, "new", idempotent=True), True)],
+)
+def test_a_payment_that_returns_beside_its_replacement_gets_a_warning(site, replacement, is_warned):
+    begin(site, [job()], 13)
+    site.deploy(file=[replacement, UNRELATED])
+    printed = site.deploy(file=[job(), replacement, UNRELATED], options="")
+    assert ("demo/pay: returns beside demo/new" in printed) == is_warned
+
+
+def test_one_of_two_daily_times_returns_without_a_warning(site):
+    both = [job(), job(16, "evening"), UNRELATED]
+    begin(site, both[:2], 13)
+    site.deploy(file=both[1:])
+    assert "warnings" not in site.deploy(file=both, options="")
+
+
 def test_the_advice_on_several_omissions_names_the_schedule_that_it_renames(site):
     site.deploy(file=[job(), UNRELATED])
     refusal = site.deploy(file=[job(name="new", program="other")], options="", status=1)
