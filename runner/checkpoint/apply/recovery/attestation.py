@@ -178,7 +178,7 @@ def _freed_pools(commit: Commit, attempts: Iterable[Attempt]) -> dict[str, objec
     """Return the reply's `freed_pools` field. Call it before attesting."""
     if not commit.has(Feature.UNCERTAIN_HOLDERS):
         return {}
-    names = pools_held_up_by(commit.tables, attempts)
+    names = pools_held_up_by(commit.tables, attempts, commit.cache.pool)
     return {"freed_pools": names} if names else {}
 
 

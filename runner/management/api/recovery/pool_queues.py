@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.runs import PoolQueue, ShowForm, UnknownForm
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt import is_attestable
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery.pool_queue import pools_held_up_by
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.status.run_totals import scan_pending
@@ -19,7 +21,8 @@ F = TypeVar("F", ShowForm, UnknownForm)
 
 def uncounted_queues(db: sqlite3.Connection, attempts: Iterable[Attempt]) -> dict[str, PoolQueue]:
     """Return the queue of each pool that these attempts hold up, by the pool's name. `count_queues` completes them."""
-    return {name: PoolQueue(name, 0) for name in pools_held_up_by(db, filter(is_attestable, attempts))}
+    names = pools_held_up_by(db, filter(is_attestable, attempts), partial(queries.pool, db))
+    return {name: PoolQueue(name, 0) for name in names}
 
 
 def count_queues(principal: Principal, forms: list[F]) -> Sliced[list[F]]:
