@@ -142,6 +142,10 @@ def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Ta
     if after_ms >= until_ms:
         return [], until_ms
     until_ms = min(until_ms, after_ms + MAX_SPAN_MS)
+    # Counting goes day by day, which would cost a punctual monthly schedule 30 empty days for each run.
+    first = next_occurrence(timing, after_ms)
+    if first is None or first.at_ms > until_ms:
+        return [], until_ms
     found: list[Tally] = []
     ranges = 0
     for each in unmerged_tallies(timing, after_ms, until_ms):

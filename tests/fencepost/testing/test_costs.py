@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 import fencepost.testing
+from fencepost.runner.calendar import tally
 from fencepost.runner.calendar.cron import fire_times
 from fencepost.runner.owner import loop
 from fencepost.schedules.schedule_set import load_schedule_files
@@ -73,6 +74,16 @@ def test_a_run_takes_three_turns_and_one_poll(monkeypatch):
     assert len(runs) == 48
     assert len(turns) <= 3 * 48 + 10
     assert len(polls) <= 48 + 5
+
+
+def test_a_punctual_monthly_run_counts_no_empty_days(monkeypatch):
+    runs = []
+    fencepost.task("report")(lambda: runs.append(1))
+    with fencepost.testing.Client(now=NOW) as client:
+        client.put_schedule("shop/report", cron="0 0 1 * *", task="report")
+        counted_days = count_calls(monkeypatch, tally, "_count_cron")
+        client.advance("90d")
+    assert (len(runs), len(counted_days)) == (3, 0)
 
 
 def starts_of_mixed_work():
