@@ -106,14 +106,13 @@ class InlineWorker:
         self._offers_slot = False
         while self.clock.now_ms < now_ms:
             self.clock.now_ms += 1000
-            self._poll()
-            self.voter.request_turn()
-            self.voter.settle()
+            self._withdraw_slot()
+            self.voter.run(self.voter.settle())
 
     def advertise_new_tasks(self) -> None:
         """Poll if tasks were registered since the last poll, so that the owner can validate calls of them."""
         if self._functions != registered():
-            self._poll()
+            self._withdraw_slot()
 
     def forward_cancellations(self) -> None:
         """Ask the running tasks whose runs were cancelled to stop."""
@@ -136,53 +135,66 @@ class InlineWorker:
                     self._conditions.check()
                     continue  # to deliver its pages
                 if self.clock.now_ms >= until_ms:
-                    self._poll()  # withdraw the slot, so that new runs stay Pending
+                    self._withdraw_slot()  # so that new runs stay Pending
                     return
                 self.clock.now_ms = min(filter(None, (until_ms, self.voter.next_event_ms(), check_ms)))
 
-    def _poll(self, *, slots: int = 0) -> PollReply:
+    def _load_tasks(self) -> bool:
+        """Read the signatures of the registered tasks if those have changed, and return whether they have."""
+        if self._functions == (functions := dict(registered())):
+            return False
+        self._tasks, self._functions = signatures(functions), functions
+        _warn_about(functions)
+        return True
+
+    def _withdraw_slot(self) -> None:
         with self.voter.lock:
-            if self._functions != (functions := dict(registered())):
-                self._tasks, self._functions = signatures(functions), functions
-                _warn_about(functions)
-            message = Poll(
-                version=VERSION,
-                incarnation=NAME,
-                ledger=NAME,
-                life=1,
-                number=next(self._numbers),
-                epoch=self._epoch,
-                slots=slots,
-                held=[poll_entry(row, NAME) for row in self._rows.values()] + ([] if slots else [_BUSY]),
-                serves=["task", "webhook"],
-                tasks=[each.form for each in self._tasks.values()],
-                extensions=sorted(supported_extensions()),
-            )
-            reply = self.voter.run(self.voter.admission.poll(WORKER, message))
-            assert isinstance(reply, PollReply), "the only voter stays the owner"
-            self._epoch, self._offers_slot = reply.epoch, slots > 0
-            return reply
+            self._load_tasks()
+            self.voter.run(self._poll(slots=0))
+
+    async def _poll(self, *, slots: int) -> PollReply:
+        message = Poll(
+            version=VERSION,
+            incarnation=NAME,
+            ledger=NAME,
+            life=1,
+            number=next(self._numbers),
+            epoch=self._epoch,
+            slots=slots,
+            held=[poll_entry(row, NAME) for row in self._rows.values()] + ([] if slots else [_BUSY]),
+            serves=["task", "webhook"],
+            tasks=[each.form for each in self._tasks.values()],
+            extensions=sorted(supported_extensions()),
+        )
+        reply = await self.voter.admission.poll(WORKER, message)
+        assert isinstance(reply, PollReply), "the only voter stays the owner"
+        self._epoch, self._offers_slot = reply.epoch, slots > 0
+        return reply
 
     def _admit_next(self) -> LedgerRow | None:
         """Obtain the next claim and its permit; return None once the owner has nothing left to do at this time."""
         with self.voter.lock:
-            if self._offers_slot and self._functions == registered():
-                self.voter.take_turn()  # the last poll still counts, so the next usually finds a claim
-            while True:
-                index = self.voter.last_index
-                for claim in self._poll(slots=1).claims:  # even during a task, which may wait for another job
-                    if (row := self._admit(claim)) is not None:
-                        return row
-                self.voter.request_turn()
-                self.voter.settle()
-                if self.voter.last_index == index:
-                    return None
+            has_new_tasks = self._load_tasks()
+            return self.voter.run(self._poll_until_admitted(last_poll_counts=self._offers_slot and not has_new_tasks))
 
-    def _admit(self, claim: Claim) -> LedgerRow | None:
+    async def _poll_until_admitted(self, *, last_poll_counts: bool) -> LedgerRow | None:
+        if last_poll_counts:
+            await self.voter.take_turn()  # so the next poll usually finds a claim
+        while True:
+            index = self.voter.last_index
+            reply = await self._poll(slots=1)  # even during a task, which may wait for another job
+            for claim in reply.claims:
+                if (row := await self._admit(claim)) is not None:
+                    return row
+            await self.voter.settle()
+            if self.voter.last_index == index:
+                return None
+
+    async def _admit(self, claim: Claim) -> LedgerRow | None:
         """Request a claim's permit; return the attempt's row, or None if the permit is denied."""
         item = PermitRequest(claim.binding, NAME, idempotent=declared_idempotent(claim))
         request = Permits(VERSION, next(self._numbers), [item])
-        answers = self.voter.run(self.voter.admission.permits(WORKER, request))
+        answers = await self.voter.admission.permits(WORKER, request)
         assert isinstance(answers, Answers), "the only voter stays the owner"
         if (token := answers.items[0].token) is None:
             return None

@@ -151,7 +151,7 @@ class MemoryVoter:
         self._loop = VirtualLoop()
         self._running = self._loop.create_task(runner.run())
         close_after(self, partial(_shut_down, self._loop, self._running, node.db))
-        self.settle()
+        self.run(self.settle())
 
     def run(self, request: Coroutine[Any, Any, T]) -> T:
         """Run the voter until a request is answered. Any thread may call this, also from a coroutine."""
@@ -162,19 +162,15 @@ class MemoryVoter:
                 if self._running.done():
                     self._running.result()  # its failure explains the request's
 
-    def request_turn(self) -> None:
-        """Stand in for the owner's timer, which does not follow the manual clock."""
-        with self.lock:
-            self._runner.request_turn()
+    async def settle(self) -> None:
+        """Let the owner take a turn, and all that should follow. Its own timer does not follow the manual clock."""
+        self._runner.request_turn()
+        await asyncio.sleep(_SETTLE_S)
 
-    def settle(self) -> None:
-        """Let the owner take the turns that were requested."""
-        self.run(asyncio.sleep(_SETTLE_S))
-
-    def take_turn(self) -> None:
-        """Let the owner take one turn, and leave any that should follow until the next `run`."""
-        self.request_turn()
-        self.run(asyncio.sleep(_TURN_GAP_S))
+    async def take_turn(self) -> None:
+        """Let the owner take one turn, and leave any that should follow until after the next request."""
+        self._runner.request_turn()
+        await asyncio.sleep(_TURN_GAP_S)
 
     @property
     def last_index(self) -> int:
@@ -192,7 +188,7 @@ class MemoryVoter:
             index = self.last_index
             reply = self.run(self._handler.answer(request.method, request.target, request.body, headers))
             if self.last_index != index:
-                self.take_turn()
+                self.run(self.take_turn())
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
     def update_cluster_time(self) -> None:
@@ -200,8 +196,7 @@ class MemoryVoter:
         with self.lock:
             assert self._runner.owned is not None, "the only voter stays the owner"
             self._runner.owned.prune_keys_at_s = 0.0
-            self.request_turn()
-            self.settle()
+            self.run(self.settle())
 
     def notifies_conditions(self) -> bool:
         with self.lock:

@@ -65,6 +65,8 @@ class Adoptions:
         """
         if self.owned.ended:
             return NOTHING
+        if contact.adopting is None and not any(map(contact.accepts_kind, _KINDS)):
+            return NOTHING  # no result of the scan could concern this worker
         if self.owned.served.served_s >= self._next_scan_s:
             self._next_scan_s = self.owned.served.served_s + self._timing.contact_s / SCANS_PER_CONTACT_TIMEOUT
             self._candidates, self._offered_to = await self._node.read(self._scan), set()

@@ -35,7 +35,7 @@ async def is_long_batch(node: Node, entries: Sequence[QueuedOp], now_ms: int) ->
     """Return whether to announce the planning or the command of these operations."""
     bulk = [entry for entry in entries if entry.rows > 1]
     rewrites = [entry.op for entry in entries if _may_rewrite_many(entry.op)]
-    if not (_is_large(bulk) or rewrites):
+    if not ((bulk and _is_large(bulk)) or rewrites):
         return False
 
     def is_long(db: sqlite3.Connection) -> bool:

@@ -231,7 +231,8 @@ class Loop:
             # Even on cancellation: requeue unproposed operations, and report other unanswered ones as unknown.
             self._queue.put_back(unproposed)
             waiting = {id(entry) for entry in unproposed}
-            answer_all((entry for entry in entries if id(entry) not in waiting), _ownership_lost_error())
+            if unanswered := [entry for entry in entries if not entry.outcome.done() and id(entry) not in waiting]:
+                answer_all(unanswered, _ownership_lost_error())
             owned.served.record_turn(self._clock.mono_s(), could_commit=could_commit)
             self._in_turn = False
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))

@@ -159,7 +159,8 @@ class OpQueue:
         The result is in order of arrival, except that edits and new work come last.
         """
         taken: list[QueuedOp] = []
-        bulk_rows, waiting = 0, list[tuple[Lane, deque[QueuedOp]]]()
+        waiting: list[tuple[Lane, deque[QueuedOp]]] = []
+        bulk_rows = 0
         while self._lanes and len(taken) < max_ops:
             lane, entries = next(iter(self._lanes.items()))
             if entries[0].size > max_bytes:

@@ -73,8 +73,10 @@ class Proposer:
             NotApplied: the node accepts no commands now; unanswered operations were not proposed.
             OutcomeUnknown: for the last command. Callers of later operations get `NotApplied`.
         """
-        parts, done = _commands(_supported_ops(items, self._node.cluster_version))[::-1], list[tuple[Op, OpResult]]()
-        refused, unrecorded = 0, set[str]()
+        parts = _commands(_supported_ops(items, self._node.cluster_version))[::-1]
+        done: list[tuple[Op, OpResult]] = []
+        unrecorded: set[str] = set()
+        refused = 0
         try:
             while parts:
                 part = _without_blocked_edits(parts.pop(), unrecorded)
@@ -92,11 +94,11 @@ class Proposer:
                         parts.append(part)
                         return done
         finally:
-            unproposed = [item for part in parts for item in part]
-            answer_all(
-                _caller_entries(unproposed),
-                NotApplied(NotAppliedReason.QUEUE_FULL, "the owner's turn finished before this was proposed"),
-            )
+            if unproposed := [item for part in parts for item in part]:
+                answer_all(
+                    _caller_entries(unproposed),
+                    NotApplied(NotAppliedReason.QUEUE_FULL, "the owner's turn finished before this was proposed"),
+                )
         return done
 
     async def _commit(self, owned: OwnedEpoch, items: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
@@ -185,8 +187,10 @@ def version_error(op: Op, version: int) -> NotApplied | None:
     return None if is_supported else NotApplied(NotAppliedReason.NOT_YET, _UPGRADING)
 
 
-def _without_blocked_edits(items: Sequence[BatchItem], unrecorded: set[str]) -> list[BatchItem]:
+def _without_blocked_edits(items: list[BatchItem], unrecorded: set[str]) -> list[BatchItem]:
     """Reject edits of schedules whose due occurrences could not be recorded, and would be lost; return the rest."""
+    if not unrecorded:
+        return items
     blocked = [item for item in items if item.needs & unrecorded]
     answer_all(
         _caller_entries(blocked),

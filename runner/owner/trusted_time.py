@@ -9,9 +9,11 @@ must accept it or correct the clocks.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.cluster.ports import PeerClock
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
@@ -31,8 +33,7 @@ class ClockState(Enum):
     BEHIND = "clock_behind"  # trusted, but before the committed time: no runs are created until they catch up
 
 
-@dataclass(frozen=True, slots=True)
-class TimeEstimate:
+class TimeEstimate(Struct, frozen=True, gc=False):
     """The time derived from one sample of the clocks, and the state for the next sample.
 
     Attributes:

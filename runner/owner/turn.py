@@ -460,7 +460,7 @@ def _plan_due(
 
 def _plan_rows(rows: Sequence[Schedule], view: TurnView, owned: OwnedEpoch, context: TurnContext) -> list[Planned]:
     """Plan these schedules within the turn's limit. Those that pass a burst do not count toward it."""
-    claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
+    claims = _claim_costs(view) if view.claimable and not _is_planning_overdue(owned, context.now_ms) else {}
     limit = _planning_limit(owned, context.now_ms, context.budget)
     contention = Contention(claims, owned.deferred_since_ms, owned.backlogs.excused_since_ms)
     plan = partial(
@@ -499,6 +499,8 @@ def _claim_ready(
 
     Quarantined claims are left out. The limit is the budget that planning left, but at least half of it.
     """
+    if not (planned or view.claimable or view.jobs.claimable or view.submitted):
+        return []
     rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
     created = predict_new_runs(planned, rows, view.head.cluster_id, context.now_ms) if view.capacities else []
     created += view.jobs.claimable if starts_jobs else ()

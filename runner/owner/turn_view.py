@@ -51,7 +51,7 @@ from fencepost.runner.workers.claim_filters import ClaimFilter, delivery_filter,
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.finishing import finishing_attempts, pools_without
 from fencepost.runner.workers.fleet import Fleet
-from fencepost.runner.workers.sharing import SlotDemand, representative_attempts, slot_demand
+from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, representative_attempts, slot_demand
 from fencepost.runner.workers.target_support import Reservations, TargetSupport
 from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.runner.workers.worker_groups import WorkerGroup
@@ -215,11 +215,13 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     with_reserve = _sample_workers(db, query, by_worker, with_reserve=True) if notifying else _NO_WORKERS
     # Claims of notifications precede the reports.
     finishing = finishing_attempts(query.successes, by_worker) if workers.first and not notifying else {}
-    pools = pools_without(finishing.values(), memory.pools(db)) if workers.first or notifying else {}
+    pools = memory.pools(db) if workers.first or notifying else {}
+    if finishing:
+        pools = pools_without(finishing.values(), pools)
     query.set_aside.refresh(db, query.now_ms, query.clocks_ms)
     planned = query.scopes.read(db, query.now_ms) if workers.first else frozenset()
     running = representative_attempts(by_worker, finishing, query.contact_of)
-    demand = cache(partial(slot_demand, planned, running, query.contact_of))
+    demand = cache(partial(slot_demand, planned, running, query.contact_of)) if len(planned) > 1 else _no_competition
     history = partial(_history, db, query, by_worker)
     takers = _NO_WORKERS if head.frozen else workers
     found, scan_cursors, delivery_cursor = _find_work(db, query, takers, pools, demand, history)
@@ -229,7 +231,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     slots = FreeSlots(planned, workers.first, pools, found)
     schedules, passing = _find_schedules(db, query, memory, slots)
     resuming_ids = coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)
-    edited = schedule_lists.by_name(db, sorted(query.edited))
+    edited = schedule_lists.by_name(db, sorted(query.edited)) if query.edited else {}
     due_jobs, submitted = _find_jobs(db, query, memory, slots, head), _predict_submitted(db, query, slots, head)
     claims = min(
         len(claimable) + len(query.schedules) + len(passing) + len(due_jobs.claimable) + len(submitted), query.budget
@@ -264,10 +266,16 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     )
 
 
+def _no_competition() -> SlotDemand:
+    return NO_COMPETITION
+
+
 def _find_schedules(
     db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, slots: FreeSlots
 ) -> tuple[tuple[Schedule, ...], frozenset[str]]:
     """Return the values of `TurnView.schedules` and `TurnView.passing`."""
+    if not query.schedules:
+        return (), frozenset()
     held_back = {
         schedule_id
         for namespace, due in query.paced.items()

@@ -205,8 +205,10 @@ class NextFireTimes:
             is_quarantined: whether a schedule is quarantined. Those do not count toward the limit.
             quotas: a further limit on the due schedules of some namespaces.
         """
-        quota = (quotas or {}).get
         names = self.due_namespaces(now_ms)
+        if not names and not self._queues:
+            return ()
+        quota = (quotas or {}).get
         due = round_robin(islice(self._due_in(name, now_ms, is_quarantined), quota(name)) for name in names)
         queued = round_robin(islice(self._queues.values(), MAX_COMPUTED))
         return tuple(dict.fromkeys((*islice(due, min(limit, MAX_DUE)), *islice(queued, MAX_COMPUTED))))

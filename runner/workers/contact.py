@@ -1,7 +1,8 @@
 """What the owner knows about one worker."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields
+from operator import attrgetter
 from typing import Final
 
 from fencepost.worker.protocol import Held
@@ -94,9 +95,7 @@ class Contact:
 
     def repeats(self, earlier: "Contact") -> bool:
         """Whether its poll was only a heartbeat, which gives a turn nothing new to act on."""
-        return self.held == earlier.held and self == replace(
-            earlier, number=self.number, served_s=self.served_s, mono_s=self.mono_s, resources=self.resources
-        )
+        return _lasting_fields(self) == _lasting_fields(earlier)
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
@@ -155,3 +154,7 @@ class Contact:
         One whose slots are taken by the work of an adopted ledger lists no attempt, but is not idle.
         """
         return self.slots == 0 and self.complete and not (self.held or self.reported or self.taken)
+
+
+_HEARTBEAT_FIELDS: Final = frozenset({"number", "served_s", "mono_s", "resources"})
+_lasting_fields: Final = attrgetter(*(each.name for each in fields(Contact) if each.name not in _HEARTBEAT_FIELDS))

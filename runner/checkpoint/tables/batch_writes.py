@@ -44,6 +44,8 @@ def execute_for_rows(db: sqlite3.Connection, template: str, rows: Sequence[Seque
             values = list(chain.from_iterable(rows[start : start + size]))
             selected += db.execute(sql, values).fetchall()
             start += size
+        if start == len(rows):
+            break
     return selected
 
 

@@ -113,15 +113,22 @@ class Cache:
             return
         self._changes = Changes()
         writing.HEAD.overwrite(db, () if changes.head is None else (changes.head,))
-        writing.RUNS.insert(db, map(cached.runs.__getitem__, changes.new_runs))
+        if changes.new_runs:
+            writing.RUNS.insert(db, map(cached.runs.__getitem__, changes.new_runs))
         writing.RUNS.update(db, ((row, cached.runs[run_id]) for run_id, row in changes.runs.items()))
-        writing.ATTEMPTS.insert(db, map(self._cached_attempt, changes.new_attempts))
+        if changes.new_attempts:
+            writing.ATTEMPTS.insert(db, map(self._cached_attempt, changes.new_attempts))
         self._open_attempts.flushed(map(self._cached_attempt, (*changes.new_attempts, *changes.attempts)))
-        writing.ATTEMPTS.update(db, ((row, self._cached_attempt(key)) for key, row in changes.attempts.items()))
-        writing.SCHEDULES.update(db, ((row, cached.schedules[each]) for each, row in changes.schedules.items()))
-        writing.ENDPOINTS.overwrite(db, map(cached.endpoints.__getitem__, changes.endpoints))
-        writing.SKIPS.insert(db, changes.skips.values())
-        writing.EVENTS.insert(db, changes.events)
+        if changes.attempts:
+            writing.ATTEMPTS.update(db, ((row, self._cached_attempt(key)) for key, row in changes.attempts.items()))
+        if changes.schedules:
+            writing.SCHEDULES.update(db, ((row, cached.schedules[each]) for each, row in changes.schedules.items()))
+        if changes.endpoints:
+            writing.ENDPOINTS.overwrite(db, map(cached.endpoints.__getitem__, changes.endpoints))
+        if changes.skips:
+            writing.SKIPS.insert(db, changes.skips.values())
+        if changes.events:
+            writing.EVENTS.insert(db, changes.events)
         execute_for_rows(db, routine_events.INSERT, changes.routine_rows)
         writing.add_to_run_totals(db, changes.tallies.items())
         self._run_counts.flushed(changes.counts)

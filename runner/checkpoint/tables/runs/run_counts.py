@@ -27,13 +27,14 @@ class RunCounts:
 
     def flushed(self, deltas: Mapping[RunCount, int]) -> None:
         """Buffer the open transaction's count deltas; `read` includes them only after `committed`."""
-        self._flushed.update(deltas)
+        for key, delta in deltas.items():
+            self._flushed[key] += delta
 
     def committed(self) -> None:
         """Add the buffered deltas to the counters that `read` returns, and clear the buffer."""
-        if self._flushed:
-            self._committed.update(self._flushed)
-            self._flushed.clear()
+        for key, delta in self._flushed.items():
+            self._committed[key] += delta
+        self._flushed.clear()
 
     def discard_uncommitted(self) -> None:
         """Discard buffered changes after a rollback."""
