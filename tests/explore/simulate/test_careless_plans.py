@@ -80,10 +80,11 @@ def test_a_new_schedule_with_other_arguments_does_not_pay_a_pruned_day_again():
     assert counts_of(plan)["apply: accepted"] == 2
 
 
-def test_the_runs_before_the_adoption_hold_their_day():
+@pytest.mark.parametrize("pruning", [[], [(12, "prune")]])
+def test_the_runs_before_the_adoption_hold_their_day(pruning):
     replaced = {"hour": 17, "version": 2, "rename": ["payment", "pruned"]}
-    plan = daily((12, "adopt", {}), (12, "edit", replaced), traits=["adopts_later"])
-    assert counts_of(plan)["apply: accepted"] == 3
+    plan = daily((12, "adopt", {}), *pruning, (12, "edit", replaced), traits=["adopts_later"])
+    assert counts_of(plan)["apply: accepted"] == 3 + len(pruning)
 
 
 def test_an_early_trigger_that_is_lost_leaves_its_day_outstanding():

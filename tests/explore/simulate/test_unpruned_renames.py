@@ -33,7 +33,10 @@ def test_the_printed_advice_renames_it_and_nothing_is_paid_twice(interface, stat
     assert "renamed from shop/payout" in "\n".join(result.transcript)
 
 
-def test_a_new_timeout_does_not_hide_the_copy():
+@pytest.mark.parametrize("checks_omissions", [True, False])
+def test_a_new_timeout_does_not_hide_the_copy(checks_omissions, monkeypatch):
+    if not checks_omissions:  # that check refuses the apply even if it finds no copy
+        monkeypatch.setattr(omissions, "_is_running", lambda *_: False)
     result = rename(set_name="payments", idempotent=False, edits_limits=True)
     assert not result.violations, "\n".join(result.transcript)
     assert "renamed from shop/payout" in "\n".join(result.transcript)
