@@ -6,6 +6,7 @@
 import pytest
 from msgspec import UNSET, structs
 
+from fencepost.cluster.http.problem import Problem
 from fencepost.models.facts import Fact
 from fencepost.runner.calendar import timing
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
@@ -15,6 +16,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables.deployment import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
+from fencepost.runner.management.api.service import Management
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
@@ -146,7 +148,24 @@ def chain_plan(*steps):
     return Plan(0, "chains", actions=actions)
 
 
+def refuse_applies_after_their_commit(patch):
+    submit_change = Management._submit_change
+
+    async def refuse(management, endpoint, parsed, operation, request):
+        reply = await submit_change(management, endpoint, parsed, operation, request)
+        if request.path == "/v1/apply":
+            raise Problem(409, "Conflict", "Refused.", "not_done", code="unsafe_edit")
+        return reply
+
+    patch.setattr(Management, "_submit_change", refuse)
+
+
 CASES = {
+    "unsafe edit, whose refusal is not stored": (
+        saved_plan("refusal_of_an_unsafe_edit"),
+        refuse_applies_after_their_commit,
+        "has done what was answered as not done",
+    ),
     "withdrawn rerun": (
         pair_plan("failed", "freeze", "rerun all", Action(0, "declare", (False,)), "unfreeze"),
         withdraw_every_rerun_at_an_edit_to_false,
