@@ -24,6 +24,7 @@ from fencepost.runner.calendar.periods import (
     half_interval_ms,
     has_date_periods,
     local_periods,
+    nominal_times,
     period_in,
     period_of,
     shared_periods,
@@ -33,7 +34,7 @@ from fencepost.runner.calendar.periods import (
 )
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.timing import Timing
-from fencepost.runner.schedule_spec import AnyOf, Cron, Every, TriggerSpec
+from fencepost.runner.schedule_spec import AnyOf, Cron, Every, ServedPeriod, TriggerSpec
 
 LONG_GAP: Final = 1.75
 """A new interval leaves a run out if it begins with a gap of this many periods."""
@@ -74,12 +75,14 @@ class History(NamedTuple):
         has_run: that occurrence was not skipped.
         old_since_ms: the old calendar's occurrences after this time have run only if they are recorded.
         dated: the occurrence with the latest local time; by default, the last one in the old calendar's zone.
+        served: what earlier edits found, oldest first. Neither the old calendar nor pruned records show those runs.
     """
 
     last_ms: int | None
     has_run: bool
     old_since_ms: int
     dated: Dated | None = None
+    served: Sequence[ServedPeriod] = ()
 
     def latest_by_date(self, old: Timing) -> Dated | None:
         if self.dated is not None or self.last_ms is None:
@@ -260,7 +263,7 @@ def _compare_in_zone(
 ) -> Repeat | Gap | None:
     for period in shared_periods(unbounded(old), unbounded(new), now_ms, zone):
         count = _Count(period, history, now_ms, next_ms, _is_since(history.last_ms, period))
-        if surplus_ms := count.surplus_times(new):
+        if surplus_ms := count.surplus_times(old, new):
             return _repeat_of(new, history, surplus_ms)
         if gap := count.find_gap(old, new):
             return gap
@@ -271,13 +274,14 @@ def _compare_local_dates(old: Timing, new: Timing, history: History, now_ms: int
     last = history.latest_by_date(old)
     by_date = history
     if last is not None:
-        by_date = History(last.at_ms, last.has_run, max(history.old_since_ms, history.last_ms or 0))
+        since_ms = max(history.old_since_ms, history.last_ms or 0)
+        by_date = History(last.at_ms, last.has_run, since_ms, served=history.served)
     for periods in local_periods(unbounded(old), unbounded(new), now_ms, last and (last.at_ms, last.utc_offset_s)):
         counts = {
             period: _Count(shared, by_date, now_ms, next_ms, _has_last_run(period, old, history))
             for period, shared in periods.items()
         }
-        if surplus_ms := [at_ms for count in counts.values() for at_ms in count.surplus_times(new)]:
+        if surplus_ms := [at_ms for count in counts.values() for at_ms in count.surplus_times(old, new)]:
             return _repeat_of(new, by_date, surplus_ms)
         if gaps := {period: gap for period, count in counts.items() if (gap := count.find_gap(old, new))}:
             first_period, first_gap = next(iter(gaps.items()))
@@ -330,6 +334,19 @@ def count_passed(period: SharedPeriod, history: History, now_ms: int, *, has_las
     return max(count, int(has_record))
 
 
+def count_room(old: Timing, period: SharedPeriod, history: History, passed: int, now_ms: int) -> int:
+    """Return how many further runs a period may have, after `passed` of them."""
+    room = max(len(period.old), len(period.new)) - passed
+    was_judged = any((each.start_ms, each.end_ms) == period.span for each in history.served)
+    if not was_judged and history.last_ms not in nominal_times(unbounded(old), period.span):
+        return room  # the last run may be of an earlier calendar, which the old one would have repeated
+    # An exclusion can leave both calendars with fewer runs than the period is owed. The old one still knows those.
+    after_ms = max(now_ms, history.last_ms or 0, (old.start_ms or 0) - 1)
+    coming = (at_ms for at_ms in period.old if at_ms > after_ms and old.is_within_end(at_ms))
+    owed = sum(not any(each.covers(at_ms) for each in history.served) for at_ms in coming)
+    return max(room, owed)
+
+
 class _Count(NamedTuple):
     """The runs that one period gets.
 
@@ -348,12 +365,12 @@ class _Count(NamedTuple):
     def passed(self) -> int:
         return count_passed(self.period, self.history, self.now_ms, has_last=self.has_last)
 
-    def surplus_times(self, new: Timing) -> Sequence[int]:
+    def surplus_times(self, old: Timing, new: Timing) -> Sequence[int]:
         """Return the first coming occurrences, as many as the period has too many."""
         if not (self.history.has_run and self.has_last and self.period.can_repeat):
             return ()
         coming = [at_ms for at_ms in self.period.new if at_ms >= self.next_ms and new.is_within_end(at_ms)]
-        surplus = self.passed + len(coming) - max(len(self.period.old), len(self.period.new))
+        surplus = len(coming) - count_room(old, self.period, self.history, self.passed, self.now_ms)
         return coming[: max(surplus, 0)]
 
     def find_gap(self, old: Timing, new: Timing) -> Gap | None:

@@ -18,21 +18,16 @@ from fencepost.runner.calendar.periods import (
     times_within,
     unbounded,
 )
-from fencepost.runner.calendar.retiming import History, count_passed, is_counted_by_date, last_occurrence_ms
+from fencepost.runner.calendar.retiming import History, count_passed, count_room, is_counted_by_date, last_occurrence_ms
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.timing import Timing
 from fencepost.runner.schedule_spec import AnyOf, At, Every, ServedPeriod, at_times, counts_from_apply
 
 
-def find_served_periods(
-    old: Timing, new: Timing, history: History, earlier: Sequence[ServedPeriod], now_ms: int
-) -> list[ServedPeriod]:
+def find_served_periods(old: Timing, new: Timing, history: History, now_ms: int) -> list[ServedPeriod]:
     """Return the periods that have had occurrences when `new` replaces `old` at `now_ms`, shortest first.
 
     `start` and `end` are ignored, so that the result still holds after an edit of those.
-
-    Args:
-        earlier: what earlier edits found, oldest first. Neither `old` nor a pruned history shows their occurrences.
 
     Raises:
         BadExpression: see `occurrences`.
@@ -43,6 +38,7 @@ def find_served_periods(
             history = history._replace(last_ms=None, old_since_ms=max(history.old_since_ms, history.last_ms))
         old = _without_listed_times(old)
         new = _without_listed_times(new)
+    earlier = history.served
     known_ms = [history.last_ms, *(each.last_ms for each in earlier)]
     last_ms = max((at_ms for at_ms in known_ms if at_ms is not None and at_ms <= now_ms), default=None)
     served: list[ServedPeriod]
@@ -53,7 +49,7 @@ def find_served_periods(
     else:
         current = [each for each in earlier if each.start_ms <= now_ms < each.end_ms]
         history = history._replace(last_ms=last_ms)
-        served = _served_calendar_units(unbounded(old), unbounded(new), history, current, now_ms)
+        served = _served_calendar_units(old, unbounded(new), history, current, now_ms)
     if served or last_ms is None:
         return served
     # This skips nothing. It tells the next edit of an occurrence whose record may be pruned by then.
@@ -101,7 +97,7 @@ def _served_calendar_units(
 ) -> list[ServedPeriod]:
     latest = {Span(each.start_ms, each.end_ms): each for each in earlier}
     served: list[ServedPeriod] = []
-    for period in _periods_to_count(old, new, history, earlier, now_ms):
+    for period in _periods_to_count(unbounded(old), new, history, earlier, now_ms):
         passed = count_passed(period, history, now_ms)
         if (known := latest.get(period.span)) is not None:
             passed_since = sum(known.until_ms <= at_ms <= now_ms for at_ms in period.old)
@@ -116,7 +112,7 @@ def _served_calendar_units(
         if max(len(period.old), len(period.new)) == 1:
             shorter = []  # a weekly job that has run this week must not run on a day whose occurrence was skipped
         from_ms = max((each.until_ms for each in shorter), default=now_ms + 1)
-        until_ms = _first_needed_ms(new, period, passed, now_ms)
+        until_ms = _first_needed_ms(new, period, count_room(old, period, history, passed, now_ms), now_ms)
         served.append(ServedPeriod(start_ms, end_ms, passed, history.last_ms, from_ms, until_ms))
     return served
 
@@ -141,9 +137,8 @@ def _periods_to_count(
     return sorted(periods.values(), key=lambda period: period.span.end_ms - period.span.start_ms)
 
 
-def _first_needed_ms(new: Timing, period: SharedPeriod, passed: int, now_ms: int) -> int:
+def _first_needed_ms(new: Timing, period: SharedPeriod, room: int, now_ms: int) -> int:
     """Return the first coming occurrence that the period has room for, or else its end."""
-    room = max(len(period.old), len(period.new)) - passed
     coming = [at_ms for at_ms in period.new if at_ms > now_ms]
     needed = coming[-room:] if room > 0 else []
     if (spare := room - len(needed)) > 0:

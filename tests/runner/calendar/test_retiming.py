@@ -101,7 +101,7 @@ def test_a_monthly_job_is_counted_by_the_month_on_every_day(zone, old, new, mont
             runs = is_paid + (local_ms(month, new) > now_ms)
             history = History(local_ms(month if is_paid else month - 1, old), True, 0)
             found = compare_calendars(*calendars, history, now_ms)
-            served = find_served_periods(*calendars, history, (), now_ms)
+            served = find_served_periods(*calendars, history, now_ms)
             skipped = [at_ms for period in served for at_ms in surplus_times(calendars[1], period)]
             assert skipped == ([local_ms(month, new)] if runs == 2 else []), (month, day, hour)
             assert isinstance(found, Gap) == (runs == 0), (month, day, hour)

@@ -458,17 +458,17 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
     if retiming.is_only_delayed:
         return (), None
     history = _history_of(retiming, head, now_ms)
-    found = find_served_periods(retiming.old, retiming.new, history, retiming.row.served_periods, now_ms)
+    found = find_served_periods(retiming.old, retiming.new, history, now_ms)
     if isinstance(retiming.spec.trigger, After):
         # An edit of its upstream cannot update these, and may add a run on purpose.
         found = [each for each in found if surplus_times(retiming.new, each)]
-    last_ms, _, _, dated = _possible_history(retiming, head, now_ms)
-    if dated is not None:
+    possible = _possible_history(retiming, head, now_ms)
+    if (dated := possible.dated) is not None:
         found = [replace(each, latest_local=(dated.at_ms, dated.utc_offset_s)) for each in found]
     if retiming.guards_undeclared:
         found = [replace(each, guards_undeclared=True) for each in found]
     periods = tuple(
-        replace(each, former_ids=guarded.former_ids, last_ms=max(last_ms or 0, each.last_ms or 0) or None)
+        replace(each, former_ids=guarded.former_ids, last_ms=max(possible.last_ms or 0, each.last_ms or 0) or None)
         for each in found
     )
     last_runs_ms = guarded.last_runs_ms
@@ -553,14 +553,13 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
         if (history.last_ms or 0) < carried_ms <= now_ms:
             history = History(carried_ms, has_run=True, old_since_ms=since_ms)
     unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))
-    if unrecorded is None or unrecorded.at_ms > now_ms:
-        return history
-    last_ms = last_occurrence_ms(retiming.old, unrecorded.at_ms, now_ms)
-    is_due = row.enabled and last_ms > row.watermark_ms and not row.reached_max_runs
-    may_be_lost = last_ms <= _lost_until_ms(row, head) and last_ms not in retiming.withdrawn_ms
-    if is_due or may_be_lost:
-        return History(last_ms, has_run=True, old_since_ms=since_ms)
-    return history
+    if unrecorded is not None and unrecorded.at_ms <= now_ms:
+        last_ms = last_occurrence_ms(retiming.old, unrecorded.at_ms, now_ms)
+        is_due = row.enabled and last_ms > row.watermark_ms and not row.reached_max_runs
+        may_be_lost = last_ms <= _lost_until_ms(row, head) and last_ms not in retiming.withdrawn_ms
+        if is_due or may_be_lost:
+            history = History(last_ms, has_run=True, old_since_ms=since_ms)
+    return history._replace(served=row.served_periods)
 
 
 def _possible_history(retiming: Retiming, head: Head, now_ms: int) -> History:

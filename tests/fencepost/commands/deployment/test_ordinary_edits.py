@@ -163,6 +163,21 @@ def test_one_of_two_daily_times_returns_without_a_warning(site):
     assert "warnings" not in site.deploy(file=both, options="")
 
 
+@pytest.mark.parametrize(
+    "edit",
+    [{"cron": "0 10 15,L * *", "exclude": ["2026-01-31"]}, {"cron": "0 10 1,15 * *", "exclude": ["2026-01-01"]}],
+    ids=["other days", "the paid day is excluded"],
+)
+def test_a_new_hour_keeps_the_second_payday_of_a_month_with_an_excluded_date(site, edit):
+    begin(site, [job(cron="0 10 1,15 * *")], 13)
+    deploy(site, Edit([job(**edit)]))
+    site.advance(5 * DAY)
+    printed = deploy(site, Edit([job(**edit | {"cron": edit["cron"].replace("10", "16")})]))
+    site.advance(14 * DAY + 10, 14 * DAY + 16, 31 * DAY, work=True)
+    assert (site.launched["pay"], outstanding(site)) == ([10, 14 * DAY + 16], [])
+    assert "warnings" not in printed
+
+
 def test_the_advice_on_several_omissions_names_the_schedule_that_it_renames(site):
     site.deploy(file=[job(), UNRELATED])
     refusal = site.deploy(file=[job(name="new", program="other")], options="", status=1)
