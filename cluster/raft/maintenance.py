@@ -52,7 +52,7 @@ A commit writes each changed page once: about 12 KiB per run if all runs belong 
 """
 MIN_UNSAVED_BYTES: Final = 32 << 10
 """This much plans 200 schedules, which changes over 1,000 pages once the tables are large."""
-TARGET_STALL_S: Final = 0.11
+TARGET_STALL_S: Final = 0.08
 """A save that would block heartbeats for longer than this comes sooner instead (`next_save_bytes`)."""
 LARGE_SAVE_BYTES: Final = 128 << 10
 """Saving this much blocks a voter noticeably, so voters take turns (`staggered_save_delay_s`)."""

@@ -91,8 +91,8 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
 @pytest.mark.parametrize(
     ("rows_s_per_mib", "pages_s_per_mib", "expected_saves"),
     [
-        pytest.param(0.035, 0.008, 2, id="a burst of jobs: the first 128 KiB, and then 2 MiB"),
-        pytest.param(0.05, 0.2, 9, id="large tables: every 250 KiB"),
+        pytest.param(0.035, 0.008, 2, id="a burst of jobs: the first 32 KiB, and then 1.6 MiB"),
+        pytest.param(0.05, 0.2, 12, id="large tables: every 190 KiB"),
     ],
 )
 def test_saves_come_sooner_only_if_they_would_take_long(

@@ -50,8 +50,8 @@ RECHECKED: Final = 200
 """Per check, both of the work that calls for a page and of the work that may come to."""
 OUTAGE_SIZE: Final = 2_000
 """Once so many schedules of a lane call for a page, the rest of that lane are a backlog."""
-BACKLOG_PER_CHECK: Final = 250
-"""For all backlogs together. An examination takes about a millisecond, so this is 2.5% of a core."""
+BACKLOG_PER_CHECK: Final = 150
+"""For all backlogs together. An examination takes about a millisecond, so this is 1.5% of a core."""
 HELD_CHECKS: Final = 90
 """The results of a long backlog are released this often."""
 MAX_PASSING: Final = 50
