@@ -1,7 +1,7 @@
 """Finds the periods that a change of times repeats or leaves out. The state machine evaluates no calendar."""
 
 import dataclasses
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple, TypeAlias
 
@@ -266,11 +266,25 @@ def check_retiming(retiming: Retiming, head: Head, *, with_values: bool) -> Reti
     review = _review_commit_times(retiming, head)
     if retiming.upstream_change is not None:
         return review._replace(findings=tuple(_beyond_upstream(retiming, review.findings)))
-    findings = [*review.findings, *_check_manual_runs(retiming, head)]
+    of_manual_runs = list(_check_manual_runs(retiming, head))
+    # The operator sets one `start`, which must avoid the repeat of a manual run too.
+    repeats = (each.times for each in of_manual_runs if each.times is not None and not _skipped_by(each))
+    start_ms = max((each.start_ms or 0 for each in repeats), default=0)
+    findings = [_starting_from(each, start_ms) for each in (*review.findings, *of_manual_runs)]
     current = (each for each in findings if each.recorded is None or each.recorded.holds_at(head.now_ms))
     for caution in [each.caution for each in current if each.caution]:
         findings += check_other_work(caution, retiming.guarded, with_values=with_values)
     return review._replace(findings=tuple(findings))
+
+
+def _starting_from(finding: Finding, start_ms: int) -> Finding:
+    """Postpone the `start` that a finding advises against a repeat, if it is earlier."""
+    times = finding.times
+    if finding.code not in {Code.REPEATED_PERIOD, Code.SURPLUS_AFTER_MANUAL_RUN} or times is None:
+        return finding
+    if times.start_ms is None or times.start_ms >= start_ms:
+        return finding
+    return finding.with_times(times._replace(start_ms=start_ms))
 
 
 def _beyond_upstream(retiming: Retiming, findings: Sequence[Finding]) -> Iterator[Finding]:
@@ -324,7 +338,7 @@ def _check_manual_runs(retiming: Retiming, head: Head) -> Iterator[Finding]:
         reported = _skipped_by(surplus)
         runs_ms = {name: at_ms for name, at_ms in retiming.guarded.manual_runs_ms.items() if name not in reported}
         skip = _finding_of_surplus(retiming, head, now_ms, periods, runs_ms)
-        repeat = None if surplus or skip else _find_repeat_of_manual_run(retiming, head)
+        repeat = _find_repeat_of_manual_run(retiming, head, filter(None, (surplus, skip)))
     except BadExpression:  # as in `_review_commit_times`
         return
     if skip is not None and skip.times is not None:
@@ -338,16 +352,21 @@ def _skipped_by(surplus: Finding | None) -> tuple[str, ...]:
     return () if surplus is None or surplus.caution is None else surplus.caution.skipped or ()
 
 
-def _find_repeat_of_manual_run(retiming: Retiming, head: Head) -> Repeat | None:
-    """Return the new occurrence in a local period for which a manual run has made up, if nothing skips it."""
+def _find_repeat_of_manual_run(retiming: Retiming, head: Head, skips: Iterable[Finding]) -> Repeat | None:
+    """Return the new occurrence in a local period for which a manual run has made up, unless other advice covers it."""
     old, new, now_ms = retiming.old, retiming.new, retiming.scheduled_now_ms(head)
-    if not is_counted_by_date(new.trigger) or find_repeat(retiming, head) is not None:
+    if not is_counted_by_date(new.trigger):
         return None
     history = _history_with_manual_run(retiming, head, now_ms, _last_manual_run_ms(retiming))
     found, before = (compare_calendars(old, each, history, now_ms, counts_origin=True) for each in (new, old))
     if isinstance(before, Repeat) and before.at_ms < before.start_ms:
         return None  # the old calendar would have run in that period too, so the manual run was a further one
-    return found if isinstance(found, Repeat) and found.at_ms < found.start_ms else None
+    if not isinstance(found, Repeat):
+        return None
+    # After a move to the west, the manual run can have a later local date than the occurrence that is skipped.
+    reported = [find_repeat(retiming, head), *(each.times for each in skips)]
+    covered_ms = [each.start_ms or 0 for each in reported if each is not None]
+    return found if found.start_ms > max([found.at_ms, *covered_ms]) else None
 
 
 def gap_of_revival(retiming: Retiming, head: Head) -> Gap | None:
