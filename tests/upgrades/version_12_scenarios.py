@@ -9,10 +9,12 @@ from msgspec import UNSET
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
+from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.schedule_spec import After, Cron, Retry
-from fencepost.worker.protocol import Interruption, Quiet
+from fencepost.worker.protocol import CommandTarget, Interruption, Quiet
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.jobs import submit
 from tests.support.once import MONTHLY, Payout
@@ -84,7 +86,29 @@ def history_expires_while_the_upstream_runs():
     load.prune(3)
 
 
+def retry_is_given_up_after_an_attestation_and_a_failure():
+    driver, run_id = pending_run("command", idempotent=True, retry=Retry(attempts=3), overlap="cancel_previous")
+    launch(driver, run_id)
+    driver.lose(run_id)
+    driver.attest(run_id)
+    driver.finish(run_id, launch(driver, run_id), succeeded=False)
+    driver.now_ms += 1_000
+    driver.materialise(driver.now_ms)
+
+
+def occurrence_behind_a_released_run_is_resolved():
+    driver = owned_checkpoint(spec(on_unknown="release"), spec("first", trigger=After("tick"), required=True))
+    driver.lose(driver.admitted())
+    driver.now_ms += 1_000
+    other_work = {"schedule_id": uuid7(driver.now_ms, Random(0)), "target": CommandTarget(("other",))}
+    driver.apply(spec("second", trigger=After("first"), required=True, **other_work))
+    revision = queries.schedule_named(driver.db, "demo", "first").definition_revision
+    driver.do(ResolveRange(driver.operation(), "demo", "first", "done", 1_000, 1_000, revision))
+
+
 SCENARIOS = {
+    retry_is_given_up_after_an_attestation_and_a_failure: [()],
+    occurrence_behind_a_released_run_is_resolved: [()],
     once_is_removed_after_manual_runs_on_two_days: [()],
     forced_success_after_a_failure: [()],
     waiting_day_gains_a_monthly_once: [()],

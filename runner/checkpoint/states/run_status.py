@@ -46,6 +46,8 @@ class RunHistory(Struct, frozen=True, gc=False):
         policy: which attempts may be repeated.
         strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1,
             and for a run that is already Cancelled, so that an upgrade changes no result.
+        strict_failure: an attestation since the last rerun also rules out Failed once the run is given up. False before
+            cluster version 12, and for a run that is already Failed.
         expires_after_refusal: a refused attempt, which uses a retry but starts no work, leaves the deadline in force.
     """
 
@@ -59,6 +61,7 @@ class RunHistory(Struct, frozen=True, gc=False):
     reopened_after: int = 0
     policy: RepeatPolicy = RepeatPolicy()
     strict_cancel: bool = True
+    strict_failure: bool = True
     expires_after_refusal: bool = False
 
     def current_attempts(self) -> list[Attempt]:
@@ -231,7 +234,10 @@ def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
     Skipped means that no recorded attempt launched. A run that did launch therefore keeps that result.
     No attempt is unfinished here: a run is given up only while Pending, or in the step that fences its claim.
     """
-    return _last_launch_status(history) or RunStatus(RunState.SKIPPED, why)
+    status = _last_launch_status(history) or RunStatus(RunState.SKIPPED, why)
+    if status.state is RunState.FAILED and history.strict_failure:
+        return _unconfirmed_status(history) or status  # an attested attempt may have done the work
+    return status
 
 
 def _last_launch_status(history: RunHistory) -> RunStatus | None:

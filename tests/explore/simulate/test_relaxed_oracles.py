@@ -63,6 +63,10 @@ def take_missing_history_for_a_run(patch):
     patch.setattr(surplus, "is_shown_by_records", lambda *_: True)
 
 
+def take_every_missed_period_for_served(patch):
+    patch.setattr(surplus, "_may_have_run_in", lambda *_: True)
+
+
 def omit_every_caution(patch):
     patch.setattr(CautionReasons, "of", lambda _: CautionReasons())
 
@@ -201,6 +205,11 @@ CASES = {
         hourly_plan("has_origin", "is_pruned", steps=[("retime", 20, "UTC")]),
         double_intervals_with_an_origin,
         "nothing is paid",
+    ),
+    "repeat of a load that failed": (
+        hourly_plan("has_load", "is_required", steps=[*missed_payment(5), ("retime", 30, "UTC")]),
+        take_every_missed_period_for_served,
+        "although nothing had paid its period",
     ),
     "outstanding range": (
         hourly_plan("is_required", steps=missed_payment(5)),

@@ -89,6 +89,7 @@ def resolve_range(commit: Commit, op: ResolveRange) -> OpResult:
     schedule = selection.schedule
     resolution = new_resolution(commit, op.operation, op.outcome)
     encoded = None if resolution is None else resolutions.encode(resolution)
+    resolve_waiting.record_for_new_dependants(commit, schedule, (each.skip for each in selection.skips))
     skips = [*selection.skips, *_skip_waiting(commit, schedule, selection.waiting)]
     changed = [update_skip(commit, schedule, each, encoded) for each in skips]
     changed += [_insert_unrecorded(commit, schedule, at_ms, encoded) for at_ms in selection.unrecorded]

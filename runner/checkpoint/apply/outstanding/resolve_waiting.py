@@ -5,7 +5,7 @@ like any other skip. The existing rules do the rest: no success starts a resolve
 outstanding copies, and it is outstanding itself if it is required and the resolution is undone.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from fencepost.runner.checkpoint.apply.dependants import inherited_skips
 from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
@@ -30,6 +30,19 @@ def stop_waiting(commit: Commit, dependant: Schedule, times_ms: Sequence[int]) -
         insert_skip(commit, dependant, (at_ms, at_ms, 1), NOT_SUCCEEDED)
         inherited_skips.queue_failure(commit, dependant, at_ms)
     # The copies must exist before the resolution, which starts the retention of those that are not required.
+    inherited_skips.follow_skips(commit)
+
+
+def record_for_new_dependants(commit: Commit, dependant: Schedule, skips: Iterable[SkipRange]) -> None:
+    """Copy down the chain those of these skips that still wait, because their upstream run was released.
+
+    A dependant that was added since has no copy. It would have followed that run's success, which a resolution stops.
+    """
+    if not commit.has(Feature.RELEASED_RESOLUTIONS):
+        return
+    for skip in filter(is_inherited, skips):
+        if coverage.awaited_run(commit.tables, dependant, skip.first_ms) is not None:
+            inherited_skips.queue_failure(commit, dependant, skip.first_ms)
     inherited_skips.follow_skips(commit)
 
 

@@ -63,8 +63,9 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
     else:
         given_up = None
 
-    # An upgrade must change no result, and the strict rule could turn a run that is already Cancelled into Quiesced.
+    # An upgrade must change no result, and a strict rule could turn a run that has already finished into Quiesced.
     strict_cancel = Feature.STRICT_CANCEL.is_in(version) and run.state is not RunState.CANCELLED
+    strict_failure = Feature.STRICT_FAILURE.is_in(version) and run.state is not RunState.FAILED
 
     # A retry that was queued without a deadline before the upgrade is not in the index of expiring runs.
     # If it gained a deadline now, it could be neither claimed nor expired after that time.
@@ -82,6 +83,7 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         given_up=given_up,
         policy=repeat_policy(run),
         strict_cancel=strict_cancel,
+        strict_failure=strict_failure,
         expires_after_refusal=expires_after_refusal,
     )
 

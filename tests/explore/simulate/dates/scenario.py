@@ -164,6 +164,7 @@ class DateScenario(Deployment):
     async def _settle_outstanding(self):
         """Run the command in each item's text or action, or else resolve it."""
         while self._shape["follows_advice"] and (rows := await self.cluster.list_runs(outstanding="true")):
+            rows.sort(key=lambda row: row["reason"] == "not_succeeded")  # its note refers to the upstream's item
             item = rows[0]["outstanding"]
             commands = _COMMAND.findall(item.get("note") or "") or filter(None, [unmarked_command_of(item)])
             # An occurrence that was left out and then pruned has no command, but a note that refers to `--force`.

@@ -100,20 +100,21 @@ class Bank:
     def night_fell(self):
         """Unless work is required, `status` reports its failure only for a day."""
         for work, end in self._last_ends().items():
-            if end != "killed":
+            if end != "killed" and not self.is_done(work):
                 self._excuse(work)
 
     def succeeded(self, launch):
         """Unless work is required, its schedule's next success clears its failure."""
         for work, end in self._last_ends().items():
-            if end == "failed" and work.schedule == launch.work.schedule:
+            # Only an answer tells the cluster that the failure came after the work, and that its dependants are owed.
+            if end == "failed" and work.schedule == launch.work.schedule and work not in self._answered_done:
                 self._excuse(work)
 
     def _last_ends(self):
         return {each.work: each.end for each in self._launches}
 
     def _excuse(self, work):
-        if work.schedule not in self._required and not self.is_done(work):
+        if work.schedule not in self._required:
             self._owed -= {each for each in (work, *self.dependants_of(work)) if each.name not in self._required}
 
     def unpaid_parts(self, work):

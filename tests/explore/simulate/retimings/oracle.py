@@ -100,7 +100,9 @@ class Oracle:
             at = row["scheduled_for"]
             self.counts["surplus occurrences"] += 1
             self._check_surplus(row, rows)
-            if not self.is_pruned and hour_of(at) not in self._served_by(paid | self._restored):
+            # A load that failed may have done its work too. The skip of a payment still needs a payment.
+            tried = {hour_of(each.at) for each in self._launches if _work_of(each.name) == _work_of(row["schedule"])}
+            if not self.is_pruned and hour_of(at) not in self._served_by(paid | tried | self._restored):
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
         if self.has_origin:
             self._check_gaps(self._excused | outstanding)

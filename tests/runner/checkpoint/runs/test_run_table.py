@@ -327,6 +327,15 @@ def test_every_pair_moves_or_is_refused(state: R, kind: type[runs.Command]) -> N
     assert expected is not None or after == before
 
 
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [({}, R.QUIESCED), ({"strict_failure": False}, R.FAILED), ({"reopened_after": 1}, R.FAILED)],
+)
+def test_a_failure_whose_retry_is_given_up_does_not_hide_an_attested_attempt(changes, expected):
+    attempts = pairs.in_state(A.QUIESCED, 1), pairs.in_state(A.FAILED, 2)
+    assert derive_status(case(*attempts, given_up="superseded", **changes)).state is expected
+
+
 @pytest.mark.parametrize(("strict", "expected"), [(True, R.QUIESCED), (False, R.CANCELLED)])
 def test_cancelled_rerun_of_an_attested_attempt_is_quiesced(strict, expected):
     attempts = pairs.in_state(A.QUIESCED, 1), pairs.in_state(A.CANCELLED, 2)

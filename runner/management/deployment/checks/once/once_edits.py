@@ -12,7 +12,6 @@ from fencepost.runner.calendar import BadExpression, Timing
 from fencepost.runner.checkpoint.apply.once.holders import work_of_occurrence
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.apply.once.replaced import replaced_after_edit
-from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RETIMED
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, Replaced, Verdict, replaced_periods
@@ -202,7 +201,7 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
 
 
 def _is_required(context: Context, spec: ScheduleSpec, rows: Sequence[Schedule]) -> bool:
-    if spec.is_required or any(has_required_dependant(context.commit, row) for row in rows):
+    if spec.is_required or any(_has_required_dependant(context, row) for row in rows):
         return True
     # A removed schedule has no stored dependants. Only a dependant can be part of a cycle.
     is_stored = context.plan.live_row(spec) is not None
@@ -213,6 +212,14 @@ def _is_required(context: Context, spec: ScheduleSpec, rows: Sequence[Schedule])
             return True
         waiting += dependants
     return False
+
+
+def _has_required_dependant(context: Context, row: Schedule) -> bool:
+    """A paused dependant counts, because it may be enabled before the periods that an edit leaves out."""
+    cache = context.commit.cache
+    dependants = cache.load_schedules(cache.dependants(*row.spec.full_name))
+    following = (each for each in dependants if not each.spec.shadow and not each.reached_max_runs)
+    return any(each.spec.is_required or _has_required_dependant(context, each) for each in following)
 
 
 def _read_former(context: Context, row: Schedule) -> Former:
