@@ -345,7 +345,10 @@ def _advise_backfill(
         verdict = classify(skip.last_ms)
     if isinstance(verdict.record, Run):
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
-    if verdict.launch is Launch.POSSIBLE:
+    # Force does not run a dependant whose upstream has yet to succeed.
+    is_blocked = verdict.forbidden and skip.reason == NOT_SUCCEEDED and not verdict.upstream_reported_success
+    awaits_upstream = is_blocked and _awaits_unresolved_run(db, schedule, skip)
+    if verdict.launch is Launch.POSSIBLE and not awaits_upstream:
         return _advise_override(db, schedule, skip, verdict.reason, version)
     obstacles = {
         SCHEDULE_IS_DELETED: schedule.deleted_ms is not None,
@@ -502,6 +505,11 @@ def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedu
             return False
         link = coverage.upstream_of(db, link)
     return link is not None
+
+
+def _awaits_unresolved_run(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> bool:
+    blocker = _find_blocker(db, schedule, skip)
+    return blocker is not None and isinstance(blocker[1], Run) and blocker[1].resolution is None
 
 
 def _find_blocker(
