@@ -271,6 +271,16 @@ CASES = {
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
     ),
+    "repeat whose skip is pruned": (
+        saved_plan("pruned_skip_of_a_repeat"),
+        leave_no_skip_outstanding,
+        "required work was forgotten",
+    ),
+    "interval that skips a repeat": (
+        saved_plan("interval_skips_a_repeat_after_an_edit"),
+        double_intervals_with_an_origin,
+        "nothing is paid",
+    ),
     "month whose excluded payday is pruned": (
         saved_plan("retiming_after_a_pruned_excluded_payday"),
         take_missing_history_for_a_run,

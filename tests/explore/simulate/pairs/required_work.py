@@ -177,13 +177,16 @@ class RequiredWork:
         row = history.row_of(work)
         if row is None and work.startswith(DEPENDANT):
             return any(self._is_settled_repeat(work.replace(DEPENDANT, name), history) for name in (SCHEDULE, CHECK))
-        if row is None or not self.is_surplus(row) or history.is_outstanding(work):
-            return False
         name, at_s = occurrence_of(work)
+        # Retention deletes a skip that needs nobody, so one that is missing may have been a repeat.
+        may_be_pruned = row is None and at_s is not None and self._has_retimed and self._oracle.has_forbidden_repeats
+        is_listed = row is not None and self.is_surplus(row)
+        if not (is_listed or may_be_pruned) or history.is_outstanding(work):
+            return False
         period_of = self._oracle.intent.timetable.period_of
         for other in {*self._executions, *history.runs, *self._accounts.due, *self._accounts.exempt} - {work}:
             other_name, other_s = occurrence_of(other)
-            is_manual = other_s is None and name == SCHEDULE
+            is_manual = is_listed and other_s is None and name == SCHEDULE
             is_same_period = other_name == name and other_s is not None and period_of(other_s) == period_of(at_s)
             if (is_manual or is_same_period) and self._accounts_for_period(other, history):
                 return True

@@ -444,7 +444,9 @@ class PairScenario(Deployment):
             return
         if self.resolved.past_outcomes(f"{SCHEDULE} {timestamp(round(since_s + until_next_s))}"):
             return  # a wrong clock had made it look past, and a rewind plans no resolved occurrence
-        await asyncio.sleep(until_next_s + 3)
+        await asyncio.sleep(until_next_s)
+        is_deferred = self.is_waiting_for_workers()
+        await asyncio.sleep(3)
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
             await self._inspect()
             history = await self.read_history()
@@ -456,5 +458,5 @@ class PairScenario(Deployment):
                 has_run() or waits_a_day or not oracle.expects_occurrences(),
                 "rule 3: the schedule has stopped running as it is defined",
             )
-        if not oracle.expects_occurrences() and self.is_waiting_for_workers():
+        if not oracle.expects_occurrences() and (is_deferred or self.is_waiting_for_workers()):
             await self.do_wait(self.timing.contact_s + 1)  # until then, a new owner may defer even the skips

@@ -105,7 +105,8 @@ class Oracle:
             if not self.is_pruned and hour_of(at) not in self._served_by(paid | tried | self._restored):
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
         if self.has_origin:
-            self._check_gaps(self._excused | outstanding)
+            repeats_s = [seconds_of(row["scheduled_for"]) for row in rows if row["reason"] == "earlier_definition"]
+            self._check_gaps(self._excused | outstanding, repeats_s)
             return
         for hour in sorted(set(hours) - paid - self._excused - outstanding):
             self._report(f"the period from {timestamp(hour * HOUR_S)} is neither paid nor outstanding")
@@ -131,12 +132,12 @@ class Oracle:
         if is_on_record and has_one_date and has_succeeded:
             self._report(f"the surplus occurrence of {at} pages, although its work has succeeded")
 
-    def _check_gaps(self, explained_hours):
+    def _check_gaps(self, explained_hours, repeats_s):
         """Bound the time between the payments of an interval. An hour that is explained ends a gap like a payment."""
         paid_s = list(map(seconds_of, self._paid))
         times_s = [*paid_s, self._now_s(), *(edge * HOUR_S for hour in explained_hours for edge in (hour, hour + 1))]
-        # Whatever came before, an hour without an edit has an occurrence.
-        self._report_gaps([*times_s, *self._edits_s], HOUR_S)
+        # Whatever came before, an hour without an edit has an occurrence, which may be skipped as a repeat.
+        self._report_gaps([*times_s, *self._edits_s, *repeats_s], HOUR_S)
         # An edit's warning counts from the last run, so there is none before the first or once that is pruned.
         if paid_s and not self.is_pruned:
             self._report_gaps([at_s for at_s in times_s if at_s >= min(paid_s)], LONGEST_GAP_S)
