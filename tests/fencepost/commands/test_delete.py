@@ -13,8 +13,8 @@ def test_only_a_schedule_with_outstanding_work_gets_the_warning():
     required = TICK | {"required": True}
     assert shop.post("/v1/apply", {"schedules": [required, required | {"name": "healthy"}]}).status == 200
     run_id = shop.run(decoded(shop.post("/v1/trigger", NAME))["run_id"])
-    assert "or resolve it" not in shop.cli("delete demo/healthy")
-    _, command = shop.cli("delete demo/tick").split("or resolve it; to list it: ")
+    assert "resolve it" not in shop.cli("delete demo/healthy")
+    _, command = shop.cli("delete demo/tick").split("otherwise resolve it; to list it: ")
     assert run_id in shop.cli(command)
 
 
