@@ -9,6 +9,7 @@ count by instants, in one zone at a time, is for jobs that compute their own dat
 
 from collections.abc import Iterator, Sequence
 from datetime import tzinfo
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
@@ -275,7 +276,7 @@ def _compare_local_dates(old: Timing, new: Timing, history: History, now_ms: int
     by_date = history
     if last is not None:
         since_ms = max(history.old_since_ms, history.last_ms or 0)
-        by_date = History(last.at_ms, last.has_run, since_ms, served=history.served)
+        by_date = History(last.at_ms, last.has_run, since_ms, last, history.served)
     for periods in local_periods(unbounded(old), unbounded(new), now_ms, last and (last.at_ms, last.utc_offset_s)):
         counts = {
             period: _Count(shared, by_date, now_ms, next_ms, _has_last_run(period, old, history))
@@ -303,6 +304,17 @@ def _backfills_in_new_zone(old: Timing, new: Timing, history: History, times_ms:
     return all(isinstance(part, Cron) for part in parts) and not any(_occurrences_among(old, times_ms))
 
 
+def split_backfill(old: Timing, missed_ms: Sequence[int]) -> list[tuple[int, ...]]:
+    """Split missed times at each old occurrence between them, which a forced backfill of their range would repeat."""
+    parts = [tuple(missed_ms[:1])]
+    for earlier_ms, at_ms in pairwise(missed_ms):
+        between = next_run(unbounded(old), earlier_ms)
+        if between is not None and between.at_ms < at_ms:
+            parts.append(())
+        parts[-1] += (at_ms,)
+    return parts
+
+
 def _occurrences_among(timing: Timing, times_ms: Sequence[int]) -> Iterator[int]:
     for at_ms in times_ms:
         found = next_run(unbounded(timing), at_ms - 1)
@@ -314,6 +326,15 @@ def _has_last_run(period: Period, old: Timing, history: History) -> bool:
     """Return whether an occurrence has had the local time of this period, or of a later one."""
     last = history.latest_by_date(old)
     return last is not None and last.period(period.unit) >= period
+
+
+def _is_known_repeat(old: Timing, history: History, at_ms: int) -> bool:
+    """Return whether an earlier edit found that an occurrence would repeat the run of its local period."""
+    last, unit = history.latest_by_date(old), unit_of(old.trigger)
+    if last is None or not last.has_run or unit is None:
+        return False
+    is_surplus = any(each.covers(at_ms) for each in history.served)
+    return is_surplus and last.period(unit) >= period_in(unit, at_ms, old.zone)
 
 
 def _is_since(last_ms: int | None, period: SharedPeriod) -> bool:
@@ -383,6 +404,8 @@ class _Count(NamedTuple):
         if lacking <= 0:
             return None
         dropped = next_run(old, max(now_ms, period.span.start_ms - 1))
+        while dropped is not None and _is_known_repeat(old, self.history, dropped.at_ms):
+            dropped = next_run(old, dropped.at_ms)
         if dropped is None or dropped.at_ms not in period.old:
             return None
         missed = [at_ms for at_ms in period.new if at_ms <= now_ms and at_ms not in period.old][-lacking:]

@@ -231,6 +231,6 @@ class Feature(Enum):
     REQUIRED_BY_DEFAULT = 12
     """One-off jobs, and schedules that are due at most once a day, are required unless they declare `required = false`."""
     STRICT_FAILURE = 12
-    """A run whose retry is given up is Quiesced instead of Failed if an earlier attempt was attested."""
+    """A run whose retry or rerun is called off is Quiesced instead of Failed if an earlier attempt was attested."""
     RELEASED_RESOLUTIONS = 12
     """Resolving an occurrence that waits for a released run records it for the dependants that were added since."""

@@ -20,6 +20,7 @@ Terms:
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import TERMINAL, UNCERTAIN, was_attested, was_launched
@@ -46,7 +47,7 @@ class RunHistory(Struct, frozen=True, gc=False):
         policy: which attempts may be repeated.
         strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1,
             and for a run that is already Cancelled, so that an upgrade changes no result.
-        strict_failure: an attestation since the last rerun also rules out Failed once the run is given up. False before
+        strict_failure: an attestation also rules out Failed once a retry or a rerun is called off. False before
             cluster version 12, and for a run that is already Failed.
         expires_after_refusal: a refused attempt, which uses a retry but starts no work, leaves the deadline in force.
     """
@@ -210,7 +211,7 @@ def _status_after_stop(history: RunHistory) -> RunStatus:
     launched = [attempt for attempt in attempts if was_launched(attempt)]
     if not launched:
         # Cancelling a rerun before its launch must not erase the run's earlier result.
-        return _last_launch_status(history) or _CANCELLED
+        return _status_so_far(history) or _CANCELLED
     if launched[-1].reason == POSSIBLY_COMPLETE:
         return RunStatus(RunState.CANCELLED, POSSIBLY_COMPLETE)
     return _CANCELLED
@@ -234,10 +235,20 @@ def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
     Skipped means that no recorded attempt launched. A run that did launch therefore keeps that result.
     No attempt is unfinished here: a run is given up only while Pending, or in the step that fences its claim.
     """
-    status = _last_launch_status(history) or RunStatus(RunState.SKIPPED, why)
-    if status.state is RunState.FAILED and history.strict_failure:
-        return _unconfirmed_status(history) or status  # an attested attempt may have done the work
-    return status
+    return _status_so_far(history) or RunStatus(RunState.SKIPPED, why)
+
+
+def _status_so_far(history: RunHistory) -> RunStatus | None:
+    """Return the status of a run whose next attempt is called off; None if none has launched.
+
+    A failure must not hide an attested attempt, which may have done the work.
+    """
+    status = _last_launch_status(history)
+    if status is None or status.state is not RunState.FAILED or not history.strict_failure:
+        return status
+    if not any(map(was_launched, history.current_attempts())):
+        history = replace(history, reopened_after=0)  # a rerun that never launched has superseded nothing
+    return _unconfirmed_status(history) or status
 
 
 def _last_launch_status(history: RunHistory) -> RunStatus | None:

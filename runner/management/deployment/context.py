@@ -1,7 +1,7 @@
 """What a check is given: the request, and the stored state that it is compared with."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -96,6 +96,20 @@ class Context:
     def handled(self) -> frozenset[FullName]:
         """The names that the apply declares, renames, prunes or withdraws."""
         return frozenset({*self.declared, *self.plan.new_names, *self.plan.pruned_names, *(self.op.withdrawn or ())})
+
+    def all_dependants(self, spec: ScheduleSpec) -> Iterator[ScheduleSpec]:
+        """Yield the definitions that run after one, directly or through others."""
+        seen, waiting = {spec.full_name}, [spec]
+        while waiting:
+            for dependant in self.declared_dependants.get(waiting.pop().full_name, ()):
+                if dependant.full_name not in seen:  # another check refuses a cycle
+                    seen.add(dependant.full_name)
+                    waiting.append(dependant)
+                    yield dependant
+
+    def revives(self, spec: ScheduleSpec) -> bool:
+        row = self.plan.rows.get(spec.full_name)
+        return row is not None and row.deleted_ms is not None
 
     def continued_row(self, spec: ScheduleSpec) -> Schedule | None:
         """Return the row that a definition continues, under its new name, such that a rename alone is no change."""

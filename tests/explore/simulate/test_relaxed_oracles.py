@@ -16,7 +16,9 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables.deployment import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
+from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.deployment.checks import shifted_times
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
@@ -143,6 +145,14 @@ def keep_a_success_outstanding(patch):
     patch.setattr(outstanding_marks, "without_marks", lambda _commit, run: run)
 
 
+def list_no_missed_day(patch):
+    patch.setattr(decision_causes, "_is_unhealthy", lambda _: False)
+
+
+def warn_of_no_shifted_time(patch):
+    patch.setattr(shifted_times, "_MAX_NAMED", 0)
+
+
 def hourly_plan(*traits, steps=()):
     return retiming_plan([("define", 5, {key: key in traits for key in SHAPE_ODDS}), *steps])
 
@@ -165,6 +175,16 @@ def refuse_applies_after_their_commit(patch):
 
 
 CASES = {
+    "missed day that a success clears": (
+        saved_plan("success_clears_a_missed_day"),
+        list_no_missed_day,
+        "undone and not listed",
+    ),
+    "date without a business day, behind a later payday": (
+        saved_plan("holiday_ends_after_a_later_payday"),
+        warn_of_no_shifted_time,
+        "into the past without a warning",
+    ),
     "unsafe edit, whose refusal is not stored": (
         saved_plan("refusal_of_an_unsafe_edit"),
         refuse_applies_after_their_commit,

@@ -70,10 +70,11 @@ def needs_record(commit: Commit, schedule: Schedule, omission: Omission) -> bool
     neighbours = _records_near(commit, schedule, period)
     once = schedule.spec.once
     if not once:  # then no permit would refuse a second backfill, so a doubt is enough
-        if omission.has_no_skip:  # a `shift` that came too late leaves an exclusion, which nobody can run
+        if omission.has_no_skip:
+            # A `shift` that came too late leaves an exclusion, which nobody can run.
             neighbours = [(record, found) for record, found in neighbours if record.reason != "excluded"]
-        has_doubt = not omission.has_no_skip and any(found.is_guess for _, found in neighbours)
-        return not has_doubt and not any(period.includes(found.day) for _, found in neighbours)
+            neighbours = [(record, found) for record, found in neighbours if not found.is_guess]
+        return not any(found.is_guess or period.includes(found.day) for _, found in neighbours)
     if any(each.is_scheduled for each in holders.holding_of(commit, schedule.spec.namespace, once, day).holders):
         return False
     left_out = (found for record, found in neighbours if _is_left_out(schedule, record))

@@ -23,6 +23,7 @@ from fencepost.runner.calendar.retiming import (
     is_counted_by_date,
     last_occurrence_ms,
     latest_dated,
+    split_backfill,
 )
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
@@ -416,7 +417,7 @@ def _review_commit_between(
     if gaps:
         gap = min(gaps, key=lambda each: (not each.is_local, each.dropped_ms))
         # No run is left out once the old calendar has had it.
-        reported.append(_finding_of_gap(retiming, gap, from_ms, until_ms or gap.dropped_ms))
+        reported += _findings_of_gap(retiming, gap, from_ms, until_ms or gap.dropped_ms)
     served = (Served(retiming.spec.qualified_name, from_ms, periods),) if periods else ()
     return RetimingReview(tuple(reported), served)
 
@@ -511,13 +512,17 @@ def _finding_of_surplus(
     return finding_of_surplus(retiming.spec, retiming.new, periods, runs_ms, is_no_repeat)
 
 
-def _finding_of_gap(retiming: Retiming, gap: Gap, from_ms: int, until_ms: int) -> Finding:
+def _findings_of_gap(retiming: Retiming, gap: Gap, from_ms: int, until_ms: int) -> list[Finding]:
+    """Return a finding for each backfill. All record the whole gap, because the state machine keeps only one."""
     finding = finding_of(retiming.spec, gap)
     assert finding.caution is not None
+    times = finding.times
+    assert times is not None
     left_out_ms = gap.missed_ms[0] if gap.is_certain else None
     required_times = gap.missed_ms if retiming.is_required and not retiming.defers_gaps else ()
     recorded = schedule_ops.Finding(finding.caution, from_ms, until_ms, left_out_ms, required_times or UNSET)
-    return dataclasses.replace(finding, recorded=recorded, drops_required_run=_drops_required_run(retiming, gap))
+    finding = dataclasses.replace(finding, recorded=recorded, drops_required_run=_drops_required_run(retiming, gap))
+    return [finding.with_times(times._replace(missed_ms=part)) for part in split_backfill(retiming.old, gap.missed_ms)]
 
 
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:

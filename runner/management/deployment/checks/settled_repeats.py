@@ -87,23 +87,11 @@ def _followed_from_ms(
     context: Context, spec: ScheduleSpec, dependants: Sequence[tuple[ScheduleSpec, Schedule]]
 ) -> int | None:
     """Return since when all the required dependants will have run after a schedule; None if it has none."""
-    since_ms = {
-        each.full_name: context.commit.now_ms for each in declared_dependants(context, spec) if each.is_required
-    }
+    since_ms = {each.full_name: context.commit.now_ms for each in context.all_dependants(spec) if each.is_required}
     for dependant, row in dependants:
         if dependant.is_required and spec.full_name not in context.plan.replaced:
             since_ms[dependant.full_name] = coverage_of(row).served_until_ms
     return max(since_ms.values(), default=None)
-
-
-def declared_dependants(context: Context, spec: ScheduleSpec) -> Iterator[ScheduleSpec]:
-    seen, waiting = {spec.full_name}, [spec]
-    while waiting:
-        for dependant in context.declared_dependants.get(waiting.pop().full_name, ()):
-            if dependant.full_name not in seen:  # another check refuses a cycle
-                seen.add(dependant.full_name)
-                waiting.append(dependant)
-                yield dependant
 
 
 def with_notes(review: RetimingReview, retiming: Retiming, payers: Sequence[Payer] | None) -> RetimingReview:

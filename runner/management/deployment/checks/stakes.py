@@ -53,7 +53,8 @@ def _read_chain(context: Context, qualified_name: str) -> list[ScheduleSpec]:
     row = plan.replaced.get(spec.full_name) or plan.rows.get(spec.full_name)
     if row is None:
         return [spec]
-    return [each for each, _ in chain_after_apply(context.commit, spec, row, plan, context.declared)]
+    chain = [each for each, _ in chain_after_apply(context.commit, spec, row, plan, context.declared)]
+    return chain + [each for each in context.all_dependants(spec) if context.revives(each)]
 
 
 def _tolerates_repeat(spec: ScheduleSpec) -> bool:
@@ -83,7 +84,9 @@ def _runs_again(
     assert times is not None, "every repeat of a period has them"
     from_ms = finding.recorded.from_ms if finding.recorded else 0
     own = [each for each in served if each.schedule == finding.schedule and each.from_ms <= from_ms]
-    periods = own[-1].periods if own and not _follows_skipped_repeat(context, spec, times) else ()
+    stored = own[-1].periods if own and not _follows_skipped_repeat(context, spec, times) else ()
+    # A period that begins after the repeated run takes that run for missed.
+    periods = [period for period in stored if period.start_ms <= times.old_ms]
     assert times.start_ms is not None, "a repeat has one"
     span = Span(times.new_ms, times.start_ms)  # empty if the next run has a period of its own
     times_ms = times_within(calendar.timing, span)

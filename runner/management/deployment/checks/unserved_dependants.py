@@ -20,7 +20,6 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import local_date
 from fencepost.runner.management.deployment.checks.retiming import Retiming, find_repeat
-from fencepost.runner.management.deployment.checks.settled_repeats import declared_dependants
 from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
@@ -56,7 +55,7 @@ def check_unserved_dependants(context: Context, retiming: Retiming) -> Iterator[
 
 def _note_needed_repeat(context: Context, retiming: Retiming, stored: Sequence[str]) -> Iterator[Finding]:
     """Complete the advice to leave out a repeat with `start`. That edit would be refused for these dependants."""
-    declared = declared_dependants(context, retiming.spec)
+    declared = context.all_dependants(retiming.spec)
     added = (each.qualified_name for each in declared if each.is_required and context.plan.live_row(each) is None)
     names = [*stored, *added]
     if names and not retiming.spec.once and (repeat := find_repeat(retiming, context.commit.head)):

@@ -85,6 +85,7 @@ class CommandLineScenario(Deployment):
     async def _command(self, *words):
         """Run a command, and keep those that it prints."""
         outcome = await self._cli.command(*words)
+        self.cluster.pulse_at_next_deadline()
         for line in _COMMAND.findall("\n".join((*outcome.output, str(outcome.error)))):
             if _OVERRIDES.isdisjoint(line.split()):
                 self._advice[line.strip()] = None

@@ -12,6 +12,7 @@ from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
+from fencepost.runner.checkpoint.tables.deadlines import next_deadline_ms
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.replies import NEXT
@@ -72,10 +73,10 @@ class Cluster:
             **shared, **unused, name="node1", owner=runner, randomness=self._random
         )
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
-        self._running = self._tasks.create_task(runner.run())
+        running = self._running = self._tasks.create_task(runner.run())
         self._node.elect()
         await asyncio.sleep(0.05)
-        assert runner.is_owner
+        assert runner.is_owner or running.cancelling()  # an outage may begin at the same time
         for delay_s in (0.2, 0.4):  # a new owner briefly defers schedules whose worker has not polled yet
             self.pulse_in(delay_s)
 
@@ -85,6 +86,11 @@ class Cluster:
     def pulse_in(self, delay_s):
         """Add an idle tick where the product relies on having one every second."""
         asyncio.get_running_loop().call_later(delay_s, lambda: self._runner._loop._wake.set())  # noqa: PLW0108 - the owner may change
+
+    def pulse_at_next_deadline(self):
+        now_ms = self.clock.wall_ms()
+        if (deadline_ms := next_deadline_ms(self.log.db, now_ms)) is not None:
+            self.pulse_in((deadline_ms - now_ms + 1) / 1000)
 
     def upgrade(self):
         self.version = self._node.cluster_version = ops.VERSION

@@ -97,6 +97,9 @@ class Bank:
         if self._forecast.pause is not None:
             return
         paydays = self._forecast.take(lambda each: each.due <= now)
+        # Dates are decided in order, so one without a business day does not wait for its own time.
+        last_day = max((each.day for each in paydays), default=date.min)
+        self._owe_without_run(lambda each: not each.can_run and each.day < last_day)
         latest = max((each.due for each in paydays if each.can_run), default=None)
         for payday in paydays:
             self._debts[payday.day] = self._debt_of(payday, now if is_late else payday.due, payday.due == latest)

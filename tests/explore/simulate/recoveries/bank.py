@@ -51,7 +51,7 @@ class Bank:
         self.counts, self._report = Counter(), report
         self.chain, self.manual = [], {}
         self._launches, self._paid = [], Counter()
-        self._required, self._owed, self._days = set(), set(), set()
+        self._required, self._owed, self._days, self._missed = set(), set(), set(), set()
         self._cancelled, self._withdrawn, self._answered_done = set(), set(), set()
 
     def launches(self):
@@ -97,14 +97,20 @@ class Bank:
         self._answered_done.add(work)
         self._owed.update(self.dependants_of(work))
 
-    def night_fell(self):
+    def night_fell(self, missed_days):
         """Unless work is required, `status` reports its failure only for a day."""
+        for day in missed_days:
+            self.fell_due(day)
+            self._missed.update(Work(name, day) for name in self.chain[:1])
         for work, end in self._last_ends().items():
             if end != "killed" and not self.is_done(work):
                 self._excuse(work)
 
     def succeeded(self, launch):
-        """Unless work is required, its schedule's next success clears its failure."""
+        """Unless work is required, its schedule's next success clears its failure, or a day that an outage missed."""
+        for work in self._missed:
+            if work.schedule == launch.work.schedule and not self.has_launched(work):
+                self._excuse(work)
         for work, end in self._last_ends().items():
             # Only an answer tells the cluster that the failure came after the work, and that its dependants are owed.
             if end == "failed" and work.schedule == launch.work.schedule and work not in self._answered_done:

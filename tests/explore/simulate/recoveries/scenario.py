@@ -207,9 +207,10 @@ class RecoveryScenario(Deployment):
     async def do_night(self, until_s):
         """Stop the cluster, because its idle turns would dominate the cost of a plan."""
         self._count_days()
+        passed = len(self._due_days())
         self.cluster.stop()
         await asyncio.sleep(until_s - self.cluster.clock.mono_s())
-        self.oracle.night_fell()
+        self.oracle.night_fell(missed_days=self._due_days()[passed:])
         await self.cluster.start()
 
     def do_recover(self, scope, habits):

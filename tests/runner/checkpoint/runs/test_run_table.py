@@ -336,6 +336,13 @@ def test_a_failure_whose_retry_is_given_up_does_not_hide_an_attested_attempt(cha
     assert derive_status(case(*attempts, given_up="superseded", **changes)).state is expected
 
 
+@pytest.mark.parametrize("decision", [{"cancelled": True}, {"given_up": "withdrawn"}])
+@pytest.mark.parametrize(("strict", "expected"), [(True, R.QUIESCED), (False, R.FAILED)])
+def test_a_rerun_that_never_launched_does_not_hide_an_attested_attempt(decision, strict, expected):
+    attempts = pairs.in_state(A.QUIESCED, 1), pairs.in_state(A.FAILED, 2)
+    assert derive_status(case(*attempts, reopened_after=2, strict_failure=strict, **decision)).state is expected
+
+
 @pytest.mark.parametrize(("strict", "expected"), [(True, R.QUIESCED), (False, R.CANCELLED)])
 def test_cancelled_rerun_of_an_attested_attempt_is_quiesced(strict, expected):
     attempts = pairs.in_state(A.QUIESCED, 1), pairs.in_state(A.CANCELLED, 2)

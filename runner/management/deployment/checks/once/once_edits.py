@@ -203,15 +203,10 @@ def read_edits(context: Context, spec: ScheduleSpec, *, with_gaps: Container[str
 def _is_required(context: Context, spec: ScheduleSpec, rows: Sequence[Schedule]) -> bool:
     if spec.is_required or any(_has_required_dependant(context, row) for row in rows):
         return True
-    # A removed schedule has no stored dependants. Only a dependant can be part of a cycle.
+    # The stored chain has no link to or from a removed schedule.
     is_stored = context.plan.live_row(spec) is not None
-    waiting = [] if is_stored or isinstance(spec.trigger, After) else [spec]
-    while waiting:
-        dependants = context.declared_dependants.get(waiting.pop().full_name, ())
-        if any(each.is_required for each in dependants):
-            return True
-        waiting += dependants
-    return False
+    unlinked = (each for each in context.all_dependants(spec) if not is_stored or context.revives(each))
+    return any(each.is_required for each in unlinked)
 
 
 def _has_required_dependant(context: Context, row: Schedule) -> bool:
