@@ -75,7 +75,8 @@ test: $(READY)
 $(VENV)/host: $(READY) tests/host.txt
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --target $@ $(HOST_PACKAGES)
 	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
-	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@/oldest asgiref==3.8.1
+	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@/oldest \
+	  'asgiref==3.8.1; python_version < "3.12"' 'asgiref==3.9.1; python_version >= "3.12"'
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.2
 	@touch $@
 

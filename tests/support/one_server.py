@@ -2,8 +2,10 @@
 
 import io
 import re
+import subprocess
+import sys
 import tarfile
-from importlib.util import find_spec
+import tempfile
 from pathlib import Path
 
 from tests.support import production
@@ -130,10 +132,14 @@ def worker_unit(program):
 
 
 def libraries():
+    """Return the application's libraries in their versions for Debian's Python, which the host has."""
     archive = io.BytesIO()
-    with tarfile.open(fileobj=archive, mode="w") as tar:
-        for name in ("django", "asgiref", "sqlparse", "gunicorn", "packaging"):
-            tar.add(Path(find_spec(name).origin).parent, name)
+    with tempfile.TemporaryDirectory() as folder, tarfile.open(fileobj=archive, mode="w") as tar:
+        pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "--quiet", "--no-compile"]
+        pins = Path(__file__).parents[1] / "host.txt"
+        subprocess.run([*pip, "--target", folder, "--constraint", pins, "django", "gunicorn"], check=True)
+        for path in Path(folder).iterdir():
+            tar.add(path, path.name)
     return archive.getvalue()
 
 
