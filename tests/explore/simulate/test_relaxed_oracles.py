@@ -296,6 +296,11 @@ CASES = {
         leave_no_skip_outstanding,
         "required work was forgotten",
     ),
+    "interval whose skipped repeat is pruned": (
+        hourly_plan("has_origin", "is_pruned", steps=[("retime", 28, "UTC"), ("retime", 45, "UTC")]),
+        double_intervals_with_an_origin,
+        "nothing is paid",
+    ),
     "interval that skips a repeat": (
         saved_plan("interval_skips_a_repeat_after_an_edit"),
         double_intervals_with_an_origin,

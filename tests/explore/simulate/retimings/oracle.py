@@ -54,7 +54,7 @@ class Oracle:
         self.counts, self._now_s, self._report = Counter(), now_s, report
         self._launches, self._paid, self._excused, self._restored = [], [], set(), set()
         self.has_origin = self.is_pruned = False
-        self.made_up = {}
+        self.made_up, self._announced_repeats_s = {}, []
         self._edits_s, self._successes, self._zones = [], [], set()
 
     def launches(self):
@@ -85,6 +85,10 @@ class Oracle:
         """Record that an apply has named an occurrence that it leaves out, or that the operator let one pass."""
         self._excused.add(hour_of(at))
 
+    def announced_repeat(self, at):
+        """Record that an apply will skip a repeat. Retention may delete that skip before the plan ends."""
+        self._announced_repeats_s.append(seconds_of(at))
+
     def edited(self, zone):
         self._zones.add(zone)
         self._edits_s.append(self._now_s())
@@ -106,6 +110,8 @@ class Oracle:
                 self._report(f"the occurrence of {at} was skipped, although nothing had paid its period")
         if self.has_origin:
             repeats_s = [seconds_of(row["scheduled_for"]) for row in rows if row["reason"] == "earlier_definition"]
+            if self.is_pruned:
+                repeats_s += self._announced_repeats_s
             self._check_gaps(self._excused | outstanding, repeats_s)
             return
         for hour in sorted(set(hours) - paid - self._excused - outstanding):

@@ -1,6 +1,7 @@
 """Runs a retiming plan with a scripted worker. Its operator never uses `strict`, and follows no warning."""
 
 import asyncio
+import re
 
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import SLOTS, TIMING, Worker
@@ -52,6 +53,8 @@ class RetimingScenario(Deployment):
         for caution in reply.get("cautions", ()):
             if caution["kind"] == "skipped_period":
                 self.oracle.left_out(caution["old_time"])
+        for at in re.findall(r"it will skip (\S+Z)", " ".join(reply.get("definition_notes", ()))):
+            self.oracle.announced_repeat(at)
 
     def _trigger(self):
         minute, zone = self._times

@@ -17,6 +17,7 @@ from fencepost.runner.calendar.omitted_periods import (
     find_omitted,
     is_whole_period,
     last_omitted_day,
+    span_of,
 )
 from fencepost.runner.calendar.periods import Unit, unit_of
 from fencepost.runner.checkpoint.apply.once.omissions import MAX_STORED
@@ -172,7 +173,11 @@ def _newly_omitted(edit: OnceEdit, former: Former) -> list[OmittedPeriod]:
         return []
     limit = _CANDIDATES + (MAX_STORED if edit.is_required else 0)
     found = islice(find_omitted(old, new, per, former.passed_ms, edit.calendar.after_ms), limit)
-    return [each for each in found if not _has_had_occurrence(edit, each)]
+    periods = [each for each in found if not _has_had_occurrence(edit, each)]
+    if not edit.pers and (unit_of(old.trigger) or Unit.YEAR) < Unit.DAY:
+        # An hourly job has its runs whatever the date, so it loses none if the new zone has already ended one.
+        periods = [each for each in periods if span_of(each.dates, new).end_ms > edit.now_ms]
+    return periods
 
 
 def _has_had_occurrence(edit: OnceEdit, period: OmittedPeriod) -> bool:
