@@ -36,6 +36,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     EARLIER_DEFINITION,
     NOT_SUCCEEDED,
     RESTORED,
+    RETIMED,
     UNKNOWN_TIMES,
     is_reproducible,
 )
@@ -347,7 +348,7 @@ def _advise_backfill(
         return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
     # Force does not run a dependant whose upstream has yet to succeed.
     is_blocked = verdict.forbidden and skip.reason == NOT_SUCCEEDED and not verdict.upstream_reported_success
-    awaits_upstream = is_blocked and _awaits_unresolved_run(db, schedule, skip)
+    awaits_upstream = is_blocked and _awaits_owed_work(db, schedule, skip)
     if verdict.launch is Launch.POSSIBLE and not awaits_upstream:
         return _advise_override(db, schedule, skip, verdict.reason, version)
     obstacles = {
@@ -507,9 +508,12 @@ def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedu
     return link is not None
 
 
-def _awaits_unresolved_run(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> bool:
+def _awaits_owed_work(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether a skip waits for an unresolved run, or for a time that an edit has left out."""
     blocker = _find_blocker(db, schedule, skip)
-    return blocker is not None and isinstance(blocker[1], Run) and blocker[1].resolution is None
+    if blocker is None or blocker[1].resolution is not None:
+        return False
+    return isinstance(blocker[1], Run) or blocker[1].reason == RETIMED
 
 
 def _find_blocker(

@@ -542,7 +542,9 @@ def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None
     created_ms, retimed_ms, _ = coverage_of(row)
     lost_until_ms = _lost_until_ms(row, head)
     may_hide_run = created_ms < retimed_ms and (recorded_ms or 0) < min(lost_until_ms, retimed_ms)
-    if row.spec.shadow or may_hide_run or any(at_ms <= lost_until_ms for at_ms in found.missed_ms):
+    # The state machine may take such a time for a repeat, and then runs it only by force.
+    is_served = any(period.covers(at_ms) for period in row.served_periods for at_ms in found.missed_ms)
+    if row.spec.shadow or may_hide_run or is_served or any(at_ms <= lost_until_ms for at_ms in found.missed_ms):
         found = found._replace(is_certain=False)
     if isinstance(retiming.spec.trigger, After) and not (retiming.is_required or _follows_backfill(retiming, found)):
         return found._replace(missed_ms=(), is_certain=False)  # it has no occurrences of its own to backfill
