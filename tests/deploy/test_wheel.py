@@ -124,9 +124,9 @@ def pip(venv, *arguments):
     run(sys.executable, "-m", "pip", "--python", venv / "bin/python", *arguments, env=env, cwd=venv)
 
 
-def create_venv(venv, pins, *requirements):
+def create_venv(venv, pins, *requirements, python=sys.executable):
     """Install `requirements`, constrained by `pins`, into a new virtual environment."""
-    run(sys.executable, "-m", "venv", "--without-pip", venv)
+    run(python, "-m", "venv", "--without-pip", venv)
     (venv / "pins.txt").write_text("\n".join(pins))
     pip(venv, "install", "--no-compile", "--constraint", "pins.txt", *requirements)
     return venv
@@ -205,7 +205,9 @@ def test_the_declared_minimum_versions_run_a_schedule(wheel, tmp_path):
     declared = [*project["dependencies"], *extras["mcp"], *extras["holidays"]]
     lowest = [requirement.partition(",")[0].replace(">=", "==") for requirement in declared]
     assert all("==" in pin for pin in lowest)
-    env = user_environment(create_venv(tmp_path / "venv", lowest, f"{wheel}[mcp,holidays]"))
+    # Those versions have no builds for the newest Python.
+    venv = create_venv(tmp_path / "venv", lowest, f"{wheel}[mcp,holidays]", python="/usr/bin/python3")
+    env = user_environment(venv)
     assert_runs_the_readme_schedule(env, tmp_path)
     # The remaining dependencies are loaded only by the commands that need them.
     for shell in ("bash", "zsh", "fish"):

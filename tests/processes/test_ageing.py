@@ -58,6 +58,8 @@ SCHEDULES = """
 namespace = "shop"
 name = "report-{release}"
 every = "365d"
+idempotent = true  # otherwise its runs are kept until their year has ended
+required = false  # a pause can miss its time
 overlap = "allow"
 command = {{ argv = ["sh", "-c", "echo report $FENCEPOST_RUN_ID $FENCEPOST_ATTEMPT >> launches; seq 20000"] }}
 
@@ -129,7 +131,8 @@ class AgeingCluster(Cluster):
                 args = {"order": f"{release}-{n}", "fails": n == 0}
                 return client.submit("charge", namespace="shop", id=args["order"], args=args, **more)
 
-            jobs = [submit(n, retry={"attempts": 2, "backoff": 0}) for n in range(JOBS)]
+            # The failure of a required job would need an operator.
+            jobs = [submit(n, retry={"attempts": 2, "backoff": 0}, required=n > 0) for n in range(JOBS)]
             assert not submit(1).created
             submit("cancelled", delay=timedelta(days=3)).cancel()
             for _ in range(REPORTS):

@@ -281,7 +281,7 @@ def test_django_settings_read_a_secret_that_tasks_do_not_inherit(app, command, s
         app.write({".env": "".join(f"{name}={variables.pop(name)}\n" for name in (WORKER, CLIENT))})
     if command == "runserver":
         app.start_worker(f"python manage.py runserver 127.0.0.1:{app.cluster.base + 402}", **variables)
-        wait_for("the reloader's child", lambda: "Starting development server" in app.log.read_text())
+        wait_for("the reloader's child", lambda: "development server at" in app.log.read_text())
     else:
         app.start_worker(RUN_DJANGO_WORKER, **variables)
     for task in ("thread", "isolated"):

@@ -138,7 +138,7 @@ def test_the_advised_command_reruns_what_retry_on_excluded(shop):
     shop.start_worker()
     names = [f"order{n:02}" for n in range(12)]
     for name in (*names, "closed"):
-        shop.submit("charge", name)
+        shop.submit("charge", name, idempotent=True, required=False)  # other jobs are advised one at a time
     shop.wait_until(**dict.fromkeys((*names, "closed"), "Failed"))
     (shop.folder / "fixed").touch()
     advised = wait_for(

@@ -34,9 +34,9 @@ def environment_of(system: str) -> dict[str, str]:
     return ENVIRON if system == "Linux" else {**ENVIRON, "PYTHONPATH": path, "IMITATED_SYSTEM": system}
 
 
-def fencepost_on_reserved_ports() -> list[str]:
+def fencepost_on_reserved_ports(package: str = "fencepost.process.dev") -> list[str]:
     """Reserve ports and return a `fencepost` command whose `dev` and `up` use them for a new cluster."""
-    ports = f"from fencepost.process.dev import one_machine; one_machine.BASE_PORTS = [{free_base_port(3)}]"
+    ports = f"from {package} import one_machine; one_machine.BASE_PORTS = [{free_base_port(3)}]"
     return [sys.executable, "-c", f"{ports}; import fencepost.__main__"]
 
 

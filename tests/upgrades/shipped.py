@@ -58,13 +58,15 @@ class Terminal:
         packages = Path(find_spec("django").origin).parents[1]
         path = os.pathsep.join(map(str, (build, ROOT / "sdk" / "python", packages)))
         self.folder, self.env = folder, {**ENVIRON, "PYTHONPATH": path, **variables}
+        (module,) = (build / "fencepost" / "process").rglob("one_machine.py")  # releases differ in its package
+        self._dev_package = ".".join(module.parent.relative_to(build).parts)
 
     def _argv(self, line):
         program, *words = shlex.split(line)
         if program == "curl":
             return [program, *words]
         if program == "fencepost":
-            return [*(fencepost_on_reserved_ports() if words[0] == "dev" else FENCEPOST), *words]
+            return [*(fencepost_on_reserved_ports(self._dev_package) if words[0] == "dev" else FENCEPOST), *words]
         return [sys.executable, *([] if program == "python" else ["-m", program]), *words]
 
     def call(self, line, stdin="", timeout_s=HANG_S):

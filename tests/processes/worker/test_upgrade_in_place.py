@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.support.processes import ROOT, Cluster, wait_for
+from tests.support.processes import ROOT, Cluster, events, wait_for
 from tests.support.releases import release_build
 
 pytestmark = [pytest.mark.processes, pytest.mark.host]
@@ -48,7 +48,7 @@ def test_each_engine_starts_its_first_job_from_the_new_files(cluster):
     installed = cluster.folder / "site-packages"
     shutil.copytree(release_build(), installed)
     cluster.start("worker", program=installed, options=["--tasks", "marks"])
-    wait_for("the worker", lambda: cluster.is_ready("worker"))
+    wait_for("the worker", lambda: events(cluster, "worker", "working"))
     shutil.rmtree(installed / "fencepost")
     shutil.copytree(ROOT / "fencepost", installed / "fencepost")
     cluster.apply("".join(SCHEDULE.format(name=name, target=target) for name, target in TARGETS.items()))

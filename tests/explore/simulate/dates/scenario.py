@@ -54,7 +54,10 @@ class DateScenario(Deployment):
             rows = await self.cluster.list_runs(outstanding="true")
             if self._shape["follows_advice"] and rows:
                 self.report(f"work is outstanding although the advice was followed: {rows}")
-            outstanding = [local for row in rows for local in self._local_times_of(row)]
+            omitted = {
+                row["scheduled_for"] for row in await self.cluster.list_runs() if row["reason"] == "period_omitted"
+            }
+            outstanding = [local for row in rows for local in self._local_times_of(row, omitted)]
             self.oracle.check(self._now() - timedelta(days=2), outstanding)
         self._working.cancel()
 
@@ -64,13 +67,14 @@ class DateScenario(Deployment):
     def _start_s(self):
         return 0 if self._start is None else datetime.fromisoformat(self._start).timestamp()
 
-    def _local_times_of(self, row):
-        """Return the times of a skipped range in the zone that a surplus occurrence had."""
-        if row["reason"] == "period_omitted":  # it has the zone from before the edit that left it out
-            at = datetime.fromisoformat(row["scheduled_for"])
-            return [at.astimezone(self._omitting_zones[max(first for first in self._omitting_zones if first <= at)])]
-        times = map(datetime.fromisoformat, {row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]})
-        return [at.astimezone(next(zone for since, zone in reversed(self._zones) if since < at)) for at in times]
+    def _local_times_of(self, row, omitted):
+        """Return the ends of a skipped range in the zone that their jobs would receive."""
+        for text in {row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]}:
+            at = datetime.fromisoformat(text)
+            if text in omitted:  # it has the zone from before the edit that left it out, and so has its dependant
+                yield at.astimezone(self._omitting_zones[max(first for first in self._omitting_zones if first <= at)])
+            else:
+                yield at.astimezone(next(zone for since, zone in reversed(self._zones) if since < at))
 
     def _trigger(self):
         day, hour, zone = (self._times[key] for key in ("day", "hour", "zone"))
