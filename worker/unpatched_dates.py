@@ -17,11 +17,12 @@ DATE_CLASSES: Final[dict[str, type[Any]]] = {name: unpatched(getattr(dt, name)) 
 
 
 @contextmanager
-def real_date_classes() -> Iterator[None]:
-    """Put the real classes back into `datetime`, where msgspec and pydantic look to recognize an annotation."""
-    patched = {name: found for name, real in DATE_CLASSES.items() if (found := getattr(dt, name)) is not real}
-    vars(dt).update({name: DATE_CLASSES[name] for name in patched})
+def real_date_classes(namespace: dict[str, Any] = dt.__dict__) -> Iterator[None]:
+    """Put the real classes back into a module. msgspec and pydantic look in `datetime` to recognize an annotation."""
+    found = {name: namespace.get(name) for name in DATE_CLASSES}
+    patched = {name: kind for name, kind in found.items() if unpatched(kind) is not kind}
+    namespace.update({name: unpatched(kind) for name, kind in patched.items()})
     try:
         yield
     finally:
-        vars(dt).update(patched)
+        namespace.update(patched)

@@ -125,9 +125,8 @@ def test_a_task_runs_inside_the_transaction_of_a_django_test(tmp_path):
 
 
 @pytest.mark.host
-@pytest.mark.parametrize(
-    "header", [pytest.param("from __future__ import annotations", marks=pytest.mark.gate), ""], ids=["lazy", "eager"]
-)
+@pytest.mark.gate
+@pytest.mark.parametrize("header", ["from __future__ import annotations", ""], ids=["lazy", "eager"])
 def test_freezegun_and_time_machine(tmp_path, header):
     (tmp_path / "tasks.py").write_text(header + FROZEN_TASKS)
     (tmp_path / "test_frozen.py").write_text(FROZEN)
