@@ -66,7 +66,7 @@ async def test_a_list_explains_the_reason_permanent(path):
 @pytest.mark.host
 @pytest.mark.timeout(240)
 async def test_changing_the_time_zone_does_not_reopen_a_closed_preview():
-    mail = await outage()
+    mail = await outage(required=False)  # the overview lists required jobs as outstanding instead
     async with serve(mail.work) as site, browser() as chromium, page(chromium, site.url) as window:
         site.voters.unreachable.add("node2")
         await browser_sign_in(window, site.url)

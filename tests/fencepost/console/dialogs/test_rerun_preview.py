@@ -32,12 +32,13 @@ TEMPORARY = [f"mail-{n}" for n in range(15)]
 
 
 class Mail:
-    def __init__(self, work):
+    def __init__(self, work, **settings):
         self.work, self.runs, self.sent = work, {}, Counter()
+        self._settings = {"idempotent": False, **settings}
 
     async def add_failure(self, job_id, error=BUSY, **result):
         job = {"namespace": "demo", "id": job_id, "call": {"task": "mail"}, "retry": {"attempts": 1}}
-        self.runs[job_id] = (await self.work.post("/v1/jobs", job | {"idempotent": False}))["run_id"]
+        self.runs[job_id] = (await self.work.post("/v1/jobs", job | self._settings))["run_id"]
         self.fail(job_id, error, **result)
 
     def fail(self, job_id, error=BUSY, **result):
@@ -54,8 +55,8 @@ class Mail:
         return self.sent
 
 
-async def outage():
-    mail = Mail(await site_with())
+async def outage(**settings):
+    mail = Mail(await site_with(), **settings)
     for job_id in TEMPORARY:
         await mail.add_failure(job_id)
     await mail.add_failure("bounce", BOUNCE, permanent=True)
@@ -366,7 +367,7 @@ async def test_the_changes_include_a_job_that_was_postponed_or_cancelled_before_
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize(("width", "dark"), [(1280, False), (390, True)])
 async def test_the_overview_leads_to_a_confirmed_rerun_in_a_browser(width, dark):
-    mail = await outage()
+    mail = await outage(required=False)  # the overview lists required jobs as outstanding instead
     async with (
         serve(mail.work) as site,
         browser() as chromium,
