@@ -3,11 +3,12 @@
 The owner counts a period's occurrences when it checks the edit, and the retimed schedule stores the result as a
 `ServedPeriod`. That also applies to its dependants, which share its times. Each schedule's own history then decides.
 No check of the cluster version is needed, because no version before 10 stores such a period, and
-each period says whether it guards work that declares nothing. No version before 12 stores a stand-in.
+each period says whether it guards work that declares nothing. No version before 12 stores a stand-in, or `dates`.
 """
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
+from datetime import date
 from typing import Final
 
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from fencepost.runner.checkpoint.tables.dependants import predecessors
 from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
+from fencepost.runner.local_dates import Dates, local_date
 from fencepost.runner.schedule_spec import After, ServedPeriod, at_times
 
 MAX_RECORDS: Final = 200
@@ -68,7 +70,18 @@ def is_surplus(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: in
         return False
     if any(_runs_only_by_force(db, upstream, at_ms) for upstream in upstreams):
         return False  # a person decides once for the whole chain
+    if upstreams and (day := _day_of_requested_run(db, root, at_ms)) is not None:
+        # The run of an omitted period has its former time, but the date of its former zone.
+        covering = [period for period in covering if not period.dates or Dates(*period.dates).includes(day)]
     return any(_may_have_run_in(db, head, schedule, period) for period in covering)
+
+
+def _day_of_requested_run(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> date | None:
+    """Return the local date of an occurrence that a person has rerun or backfilled, if its job has received one."""
+    run = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
+    if not isinstance(run, Run) or run.backlog != "backfill" or run.utc_offset_s is None:
+        return None
+    return local_date(at_ms, run.utc_offset_s)
 
 
 def has_served_period(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: int) -> bool:
