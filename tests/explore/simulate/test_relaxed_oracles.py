@@ -175,6 +175,16 @@ def refuse_applies_after_their_commit(patch):
 
 
 CASES = {
+    "payday of former times that a pause does not cover": (
+        saved_plan("pause_misses_a_payday_of_former_times"),
+        excuse_every_payday_of_a_pause,
+        "neither paid nor outstanding",
+    ),
+    "payday that only a lost edit made outstanding": (
+        saved_plan("restore_returns_to_a_pause"),
+        excuse_every_payday_of_a_pause,
+        "neither paid nor outstanding",
+    ),
     "missed day that a success clears": (
         saved_plan("success_clears_a_missed_day"),
         list_no_missed_day,

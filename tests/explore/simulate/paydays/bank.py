@@ -123,8 +123,8 @@ class Bank:
                 days += (each.day for each in paydays if each.due <= restored_at)
         return max(days)
 
-    def _excuse_covered(self, end):
-        covered = self._forecast.take(lambda each: self._forecast.is_covered(each, end))
+    def _excuse_covered(self, end, is_final=lambda _: True):
+        covered = self._forecast.take(lambda each: self._forecast.is_covered(each, end) and is_final(each))
         self._excused.update(each.day for each in covered)
 
     def _end_pause(self, end):
@@ -156,6 +156,7 @@ class Bank:
         is_retimed = not terms.has_times_of(former)
         if is_retimed or None in (terms.shift, former.shift):  # the paydays of the pause so far no longer move
             self._excuse_covered(now)
+        self._excuse_covered(now, lambda each: each.nominal != former.time_on(each.day))  # nor do those of former times
         if terms.shift is None:
             self._owe_without_run(lambda each: min(each.nominal, each.due) <= now and not terms.is_open(each.day))
 
@@ -240,6 +241,12 @@ class Bank:
         """Return to the backup's forecast. What it places in lost history must not start any more."""
         self._advance()
         position, self._forecast = backup
+        # Only a lost edit can have made a date outstanding that the backup's pause covers.
+        pause = self._forecast.pause
+        end = min(self._now(), (pause and pause.until) or self._now())
+        for day, payday in self._forecast.coming.items():
+            if self._forecast.is_covered(payday, end) and not self._launches_of(PAYROLL, day):
+                self._debts.pop(day, None)
         self._forecast.take(lambda each: each.day in self._debts)
         self._restores.append((self._now(), position))
         self._advance()
