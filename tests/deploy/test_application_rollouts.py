@@ -82,13 +82,13 @@ class Shop:
         self.run_documented("rollout status")
         wait_for("the old pods to exit", lambda: len(self.pods()) == 2, LONG_S)
 
-    def start_jobs(self, prefix):
+    def start_jobs(self, prefix, settings=""):
         (self.host / "let_go").unlink(missing_ok=True)
         (self.host / "effects.log").unlink(missing_ok=True)
         (self.folder / "schedules.toml").write_text(
             "".join(
                 f'[[schedule]]\nnamespace = "shop"\nname = "{prefix}-{task}"\nmanual = true\ncall.task = "{task}"\n'
-                f"idempotent = true\nretry = {{ attempts = {ROLLOUTS + 1}, factor = 1 }}\n"
+                f"{settings}\n"
                 for task in TASKS
             )
         )
@@ -145,7 +145,7 @@ def test_a_killed_container_frees_its_schedules_when_it_restarts(shop, shares_pi
 
 def test_rollouts_under_long_jobs_need_no_attestation_and_repeat_nothing(shop):
     shop.deploy()
-    shop.start_jobs("rolled")
+    shop.start_jobs("rolled", f"idempotent = true\nretry = {{ attempts = {ROLLOUTS + 1}, factor = 1 }}")
     for rollout in range(1, ROLLOUTS + 1):
         if rollout == ROLLOUTS // 2:
             shop.run_documented("credential rotate shop |")
