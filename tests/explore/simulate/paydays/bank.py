@@ -71,6 +71,7 @@ class Bank:
         self._requested, self._closed = set(), set()  # accounts and dates
         self._created_at = None
         self._excused = set()  # dates that a pause covered
+        self._revocable = []  # the paydays among those that a catch-up would still owe
         self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
         self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
         self._vacated = {}  # by period that an edit left without a payday, its former and its new nominal times
@@ -126,10 +127,12 @@ class Bank:
     def _excuse_covered(self, end, is_final=lambda _: True):
         covered = self._forecast.take(lambda each: self._forecast.is_covered(each, end) and is_final(each))
         self._excused.update(each.day for each in covered)
+        return covered
 
     def _end_pause(self, end):
         """Apply the manual's rule: a payday is excused, or is outstanding, unless it is still to come."""
         self._excuse_covered(end)
+        self._revocable = []
         self._owe_without_run(lambda each: each.due <= end)
         start, self._forecast.pause = self._forecast.pause.start, None
         vacated = self._vacated.items()
@@ -143,7 +146,7 @@ class Bank:
     def deploying(self):
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
-        names = ("_forecast", "_debts", "_history", "_excused", "_retimed", "_left_out", "_vacated")
+        names = ("_forecast", "_debts", "_history", "_excused", "_revocable", "_retimed", "_left_out", "_vacated")
         saved = {name: copy(getattr(self, name)) for name in names}
         return lambda: vars(self).update(saved)
 
@@ -155,7 +158,8 @@ class Bank:
         self._created_at = self._created_at or now
         is_retimed = not terms.has_times_of(former)
         if is_retimed or None in (terms.shift, former.shift):  # the paydays of the pause so far no longer move
-            self._excuse_covered(now)
+            covered = self._excuse_covered(now)
+            self._revocable = [] if is_retimed else self._revocable + covered
         self._excuse_covered(now, lambda each: each.nominal != former.time_on(each.day))  # nor do those of former times
         if terms.shift is None:
             self._owe_without_run(lambda each: min(each.nominal, each.due) <= now and not terms.is_open(each.day))
@@ -208,6 +212,7 @@ class Bank:
         self._advance()
         now = self._now()
         self._excuse_covered(now)
+        self._revocable = []
         self._owe_without_run(lambda each: min(each.nominal, each.due) <= now)
         self._restart_pause(self._forecast.terms)
 
@@ -224,7 +229,12 @@ class Bank:
         self._advance()
         if self._forecast.pause is not None and not catches_up:
             self._end_pause(self._now())
-        self._forecast.pause = None
+        terms = self._forecast.terms
+        owed = [each for each in self._revocable if terms.is_open(each.day) and each.nominal == terms.time_on(each.day)]
+        self._excused -= {each.day for each in owed}
+        unmoved = {each.day: Payday(each.day, each.nominal, each.nominal) for each in owed}
+        self._forecast.coming = unmoved | self._forecast.coming
+        self._forecast.pause, self._revocable = None, []
         self._advance(is_late=True)
 
     def going_down(self):
