@@ -70,7 +70,7 @@ class RecoveryScenario(Deployment):
             ending = await self._recover(None, THOROUGH)
             if self.violations:
                 return
-            if ending.code is Exit.DONE and not await self._list_unfinished():
+            if ending.code is Exit.DONE and not await self._list_recent():
                 self.oracle.check_all_done()
                 return
         self.report("work remains, although every question was answered")
@@ -127,9 +127,12 @@ class RecoveryScenario(Deployment):
             bank.check_listed(await self._list_remaining(ending), is_in_scope)
         return ending
 
+    async def _list_recent(self):
+        """The summary reads several lists, and a run may finish between two of them, or just after the last."""
+        return await self._list_unfinished() | self.oracle.ran_since(self.cluster.now_s() - SUMMARY_S)
+
     async def _list_remaining(self, ending):
-        # The summary reads several lists, and a run may finish between two of them.
-        listed = await self._list_unfinished() | self.oracle.ran_since(self.cluster.now_s() - SUMMARY_S)
+        listed = await self._list_recent()
         listed.update(self._work_of_run(row) for row in await self._list_runs() if row["run_id"] in ending.run_ids)
         for skip in ending.ranges:
             listed.update(self._works_of(skip.schedule, None, skip.scheduled_for, skip.scheduled_until))
