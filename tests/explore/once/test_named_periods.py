@@ -7,7 +7,7 @@ from tests.explore.once.named_periods import Rules, search
 LOSSES = ("undo_records_pruned_skip", "settled_skip_offers_report")
 
 
-@pytest.mark.parametrize("commands", [3, pytest.param(4, marks=pytest.mark.exhaustive)])
+@pytest.mark.parametrize("commands", [3, pytest.param(4, marks=[pytest.mark.exhaustive, pytest.mark.timeout(1800)])])
 def test_no_short_history_repeats_or_loses_a_named_day(commands):
     states, history = search(Rules(), commands)
     assert not history, "\n".join(history)
