@@ -121,7 +121,9 @@ def follow_the_printed_commands(shop):
     operator.type(f"{backfill} shop/report --from {first} --to {last}")
 
     wait_for("the queued work", lambda: not shop.read("runs --outstanding") + shop.read("runs --state Pending"), LONG_S)
-    assert "No action needed" in operator.type("fencepost status")
+    # The image also declares schedules that this trial does not apply.
+    (problem,) = re.findall(r"(?m)^- (.*)", operator.type("fencepost status"))
+    assert "never applied" in problem
     return operator.commands
 
 

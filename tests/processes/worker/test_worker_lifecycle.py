@@ -8,6 +8,7 @@ import signal
 import socket
 from contextlib import closing, suppress
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import urlopen
 
@@ -240,8 +241,12 @@ def test_the_advised_query_gives_the_slots_that_a_pool_can_use(app, submit):
     url = start_prometheus(app) + quote(re.search(r"(?s)```promql\n(.*?)```", page)[1])
 
     def slots_needed():
-        with suppress(OSError), urlopen(url, timeout=HANG_S) as response:
-            return [float(each["value"][1]) for each in json.load(response)["data"]["result"]]
+        with suppress(OSError):
+            try:
+                with urlopen(url, timeout=HANG_S) as response:
+                    return [float(each["value"][1]) for each in json.load(response)["data"]["result"]]
+            except HTTPError as starting:
+                starting.close()
 
     def expect(situation, slots):
         wait_for(situation, lambda: slots_needed() == [slots])
