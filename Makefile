@@ -23,7 +23,7 @@ HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 HOST_PACKAGES := --no-deps -r tests/host.txt
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-python-only test-engines test-dist test-with-frameworks test-extended durations release-check release-report lowest-environment check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-python-only test-engines test-first-release test-dist test-with-frameworks test-extended durations release-check release-report lowest-environment check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
@@ -97,7 +97,7 @@ extended-python:
 	$(MAKE) test-python-only test-engines PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
 
 extended-python3.11:
-	$(MAKE) --keep-going test test-engines PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
+	$(MAKE) --keep-going test test-engines test-first-release PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
 
 $(addprefix extended-,$(filter-out python3.11,$(OTHER_PYTHONS))): extended-%:
 	@test -x /opt/$*/bin/python || { echo "/opt/$*/bin/python is missing: run .ci/install --extended" >&2; exit 1; }
@@ -140,6 +140,10 @@ test-python-only: $(READY)
 # The engines' tests that `make test` leaves out. The task engine patches the standard library, so each Python runs them.
 test-engines: $(VENV)/host
 	$(HOST_PYTEST) --tier integration --tier host tests/worker/engine
+
+# The first release does not run on conda-forge's Python.
+test-first-release: $(VENV)/host
+	$(HOST_PYTEST) --tier host tests/upgrades/test_from_052dd86.py
 
 extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2

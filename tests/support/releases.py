@@ -17,13 +17,6 @@ CLUSTER_VERSIONS = {release: int(version) for release, version, _ in _TABLE if v
 PREVIOUS = [*CLUSTER_VERSIONS][-1]
 """The only release whose processes and programs must work with this build. The data of every release must."""
 CACHE = ROOT / ".venv" / "releases"
-_ADD_MEMFD_CREATE = """
-import ctypes, os
-if not hasattr(os, "memfd_create"):
-    os.MFD_CLOEXEC = 1
-    os.memfd_create = lambda name, flags=1: ctypes.CDLL(None).memfd_create(name.encode(), flags)
-"""
-"""The first release calls a function that conda-forge's Python lacks."""
 
 
 def fixtures_of(release: str) -> Path:
@@ -46,8 +39,6 @@ def release_build(release: str = PREVIOUS) -> Path:
                 subprocess.run([sys.executable, "-m", "pip", "install", *options, source], check=True)
                 imported = run_python(installed, "-c", "import fencepost; print(fencepost.__file__)").stdout
                 assert Path(imported.strip()).is_relative_to(installed), f"{imported} shadows release {commit}"
-                if commit == COMMITS["0.0.1"]:
-                    (installed / "sitecustomize.py").write_text(_ADD_MEMFD_CREATE)
                 installed.rename(build)
     return build
 

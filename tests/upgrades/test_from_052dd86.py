@@ -1,5 +1,6 @@
 """The procedure of docs/operate/upgrade-from-0.0.1.md, with the real build from git history."""
 
+import os
 import shutil
 from datetime import datetime
 
@@ -9,7 +10,12 @@ from tests.support.processes import HANG_S, events, fresh_key, wait_for
 from tests.support.releases import release_build
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 
-pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.host,
+    pytest.mark.processes,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="0.0.1 needs a Python with pidfds, such as Debian's"),
+]
 
 SCHEDULES = (
     schedule("tick", '["sh", "-c", "echo $FENCEPOST_SCHEDULED_FOR >> ticks"]', 'overlap = "queue_all"', 'every = "1s"')
