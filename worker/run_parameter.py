@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar, Union, get_args, get_origin,
 
 from fencepost.worker.task import Function, Run
 from fencepost.worker.task_logger import task_logger
-from fencepost.worker.unpatched_dates import real_date_classes
+from fencepost.worker.unpatched_dates import real_date_classes, unpatched_globals
 
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _POSITIONAL: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
@@ -77,7 +77,7 @@ def declared_parameters(name: str, function: Function) -> list[inspect.Parameter
     forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
     try:
         # From Python 3.14, this evaluates the annotations, and the function keeps the result.
-        with real_date_classes(), real_date_classes(getattr(unwrap_function(function), "__globals__", {})):
+        with real_date_classes(), unpatched_globals(getattr(unwrap_function(function), "__globals__", {})):
             return list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
     except (ValueError, TypeError) as fault:
         raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault

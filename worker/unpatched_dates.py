@@ -1,8 +1,8 @@
 """The real `date` and `datetime` classes, which freezegun replaces with subclasses in every module during a test."""
 
 import datetime as dt
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
 
@@ -17,12 +17,22 @@ DATE_CLASSES: Final[dict[str, type[Any]]] = {name: unpatched(getattr(dt, name)) 
 
 
 @contextmanager
-def real_date_classes(namespace: dict[str, Any] = dt.__dict__) -> Iterator[None]:
-    """Put the real classes back into a module. msgspec and pydantic look in `datetime` to recognize an annotation."""
-    found = {name: namespace.get(name) for name in DATE_CLASSES}
-    patched = {name: kind for name, kind in found.items() if unpatched(kind) is not kind}
-    namespace.update({name: unpatched(kind) for name, kind in patched.items()})
+def real_date_classes() -> Iterator[None]:
+    """Put the real classes back into `datetime`, where msgspec and pydantic look to recognize an annotation."""
+    with _replacing(vars(dt), DATE_CLASSES):
+        yield
+
+
+def unpatched_globals(namespace: dict[str, Any]) -> AbstractContextManager[None]:
+    """Undo freezegun in a task's module. Anything else under these names is the module's own."""
+    return _replacing(namespace, {name: unpatched(namespace[name]) for name in DATE_CLASSES if name in namespace})
+
+
+@contextmanager
+def _replacing(namespace: dict[str, Any], values: Mapping[str, Any]) -> Iterator[None]:
+    replaced = {name: namespace[name] for name, value in values.items() if namespace[name] is not value}
+    namespace.update({name: values[name] for name in replaced})
     try:
         yield
     finally:
-        namespace.update(patched)
+        namespace.update(replaced)

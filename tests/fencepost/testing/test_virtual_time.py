@@ -432,3 +432,19 @@ def test_a_frozen_cluster_does_not_step_through_each_second_that_a_schedule_is_o
     assert voter.next_event_ms.call_count < 100
     shop.cli("unfreeze")
     assert shop.paid_until(1)[-1] == 1
+
+
+def test_a_task_receives_a_date_while_the_test_has_replaced_that_class(monkeypatch):
+    real_date, received = date, []
+
+    class FixedDate(date):
+        pass
+
+    def close_books(day):
+        received.append(day)
+
+    close_books.__annotations__ = {"day": real_date}
+    monkeypatch.setattr("datetime.date", FixedDate)
+    call = fencepost.call(fencepost.task("close_books")(close_books), real_date(2027, 1, 31))
+    assert fencepost.testing.Client().submit(call, namespace="shop", id="a").wait().state == "Succeeded"
+    assert received == [real_date(2027, 1, 31)]
