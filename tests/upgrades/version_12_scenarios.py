@@ -9,6 +9,7 @@ from msgspec import UNSET
 
 from fencepost.models.once import Once
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
@@ -96,6 +97,16 @@ def retry_is_given_up_after_an_attestation_and_a_failure():
     driver.materialise(driver.now_ms)
 
 
+def rerun_is_cancelled_after_an_attestation_and_a_failure():
+    driver, run_id = pending_run("command", idempotent=True, retry=Retry(attempts=2))
+    launch(driver, run_id)
+    driver.lose(run_id)
+    driver.attest(run_id)
+    driver.finish(run_id, launch(driver, run_id), succeeded=False)
+    driver.do(Rerun(driver.operation(), run_id))
+    driver.cancel(run_id)
+
+
 def occurrence_behind_a_released_run_is_resolved():
     driver = owned_checkpoint(spec(on_unknown="release"), spec("first", trigger=After("tick"), required=True))
     driver.lose(driver.admitted())
@@ -108,6 +119,7 @@ def occurrence_behind_a_released_run_is_resolved():
 
 SCENARIOS = {
     retry_is_given_up_after_an_attestation_and_a_failure: [()],
+    rerun_is_cancelled_after_an_attestation_and_a_failure: [()],
     occurrence_behind_a_released_run_is_resolved: [()],
     once_is_removed_after_manual_runs_on_two_days: [()],
     forced_success_after_a_failure: [()],
