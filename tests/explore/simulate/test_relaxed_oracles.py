@@ -301,6 +301,11 @@ CASES = {
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
     ),
+    "skipped payday whose holiday is withdrawn": (
+        saved_plan("holiday_is_withdrawn_after_a_late_shift"),
+        leave_no_skip_outstanding,
+        "neither paid nor outstanding",
+    ),
     "repeat whose skip is pruned": (
         saved_plan("pruned_skip_of_a_repeat"),
         leave_no_skip_outstanding,

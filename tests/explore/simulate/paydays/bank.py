@@ -74,6 +74,7 @@ class Bank:
         self._revocable = []  # the paydays among those that a catch-up would still owe
         self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
         self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
+        self._reopened = frozenset()  # dates that a late `shift` skipped, and whose holiday was then withdrawn
         self._vacated = {}  # by period that an edit left without a payday, its former and its new nominal times
         self._restores = []  # the time of each, and the position in `_history` of the file in its backup
 
@@ -111,7 +112,7 @@ class Bank:
         delay, window = since - payday.due, self.catch_up["window"]
         catches_up = {"all": True, "latest": is_latest, "none": False}[self.catch_up["policy"]]
         is_in_time = not delay or (catches_up and delay < window - QUEUE)
-        is_held_back = payday.day in self._retimed or payday.day <= self._doubted_until()
+        is_held_back = payday.day in self._retimed | self._reopened or payday.day <= self._doubted_until()
         return Debt(payday, since, may_start=delay <= window, must_start=is_in_time and not is_held_back)
 
     def _doubted_until(self):
@@ -147,7 +148,7 @@ class Bank:
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
         names = ("_forecast", "_debts", "_history", "_excused", "_revocable", "_retimed", "_left_out", "_vacated")
-        saved = {name: copy(getattr(self, name)) for name in names}
+        saved = {name: copy(getattr(self, name)) for name in (*names, "_reopened")}
         return lambda: vars(self).update(saved)
 
     def deployed(self, terms):
@@ -172,6 +173,9 @@ class Bank:
         added = forecast.coming.keys() - before.keys()
         last_due = max([*self._debts, *self._excused], default=date.min)
         self._left_out |= {day for day in added if day <= min(unshifted_until, last_due)}
+        vacated_times = {at for times in self._vacated.values() for at in times}
+        unshifted = {day for day in added if day <= unshifted_until}
+        self._reopened |= {day for day in unshifted if forecast.coming[day].nominal in vacated_times}
         self._note_vacated(before, is_exclusion=not is_retimed and not (terms.shift and not former.shift))
         if is_retimed:
             self._note_retiming(before)
