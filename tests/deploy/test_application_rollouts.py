@@ -82,7 +82,7 @@ class Shop:
         self.run_documented("rollout status")
         wait_for("the old pods to exit", lambda: len(self.pods()) == 2, LONG_S)
 
-    def start_jobs(self, prefix, settings=""):
+    def start_jobs(self, prefix, settings):
         (self.host / "let_go").unlink(missing_ok=True)
         (self.host / "effects.log").unlink(missing_ok=True)
         (self.folder / "schedules.toml").write_text(
@@ -135,7 +135,7 @@ def shop(image, tmp_path_factory):
 def test_a_killed_container_frees_its_schedules_when_it_restarts(shop, shares_pids, proof):
     shop.deploy(shareProcessNamespace=shares_pids)
     prefix = f"killed-{shares_pids}".lower()
-    shop.start_jobs(prefix)
+    shop.start_jobs(prefix, 'on_unknown = "prove"')
     shop.kill_applications()
     for run in shop.wait_for_runs(prefix, "Quiesced"):
         (attempt,) = run["attempts"]
