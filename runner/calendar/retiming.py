@@ -444,7 +444,10 @@ def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, 
         # Otherwise each edit would take the delay of the one before for the length of a period.
         old_period_ms = min(old_period_ms, following.at_ms - dropped.at_ms)
     period_ms = max(old_period_ms, new.trigger.interval_s * 1000)
-    return Gap(dropped.at_ms, next_ms) if next_ms - history.last_ms > LONG_GAP * period_ms else None
+    # An occurrence that was skipped as a repeat did no work, so the gap began with the run before it.
+    repeated_ms = (each.last_ms for each in history.served if not history.has_run and each.covers(history.last_ms))
+    since_ms = min(filter(None, repeated_ms), default=history.last_ms)
+    return Gap(dropped.at_ms, next_ms) if next_ms - since_ms > LONG_GAP * period_ms else None
 
 
 def _is_only_run_of_its_day(timing: Timing, at_ms: int) -> bool:
