@@ -605,11 +605,14 @@ def _possible_history(retiming: Retiming, head: Head, now_ms: int) -> History:
 
 
 def _possible_backfill(retiming: Retiming, head: Head, latest: Dated) -> Dated | None:
-    """Return the occurrence after `latest` that the previous edit may have left out, if its backfill left no record."""
+    """Return an occurrence with a later local time than `latest`, if it may have run and left no record.
+
+    The previous edit may have left it out for a backfill. Or `latest` is an omitted period, which has its former time.
+    """
     if isinstance(retiming.old.trigger, Every):
         return None
     old = unbounded(retiming.old)
-    until_ms = min(_lost_until_ms(retiming.row, head), coverage_of(retiming.row).retimed_ms)
+    until_ms = min(_lost_until_ms(retiming.row, head), max(coverage_of(retiming.row).retimed_ms, latest.at_ms))
     # This is when the old calendar's zone had that local time.
     after_ms = latest.wall_time_ms - dated_in(old, latest.at_ms).utc_offset_s * 1000
     if until_ms <= after_ms or (left_out := next_run(old, after_ms)) is None or left_out.at_ms > until_ms:
