@@ -117,7 +117,15 @@ def occurrence_behind_a_released_run_is_resolved():
     driver.do(ResolveRange(driver.operation(), "demo", "first", "done", 1_000, 1_000, revision))
 
 
+def schedule_is_retimed_twice_in_one_zone():
+    driver = owned_checkpoint(spec(trigger=Cron("0 6 * * *")))
+    for hour in (7, 8):
+        driver.now_ms += 1_000
+        driver.apply(spec(trigger=Cron(f"0 {hour} * * *")))
+
+
 SCENARIOS = {
+    schedule_is_retimed_twice_in_one_zone: [()],
     retry_is_given_up_after_an_attestation_and_a_failure: [()],
     rerun_is_cancelled_after_an_attestation_and_a_failure: [()],
     occurrence_behind_a_released_run_is_resolved: [()],

@@ -234,3 +234,5 @@ class Feature(Enum):
     """A run whose retry or rerun is called off is Quiesced instead of Failed if an earlier attempt was attested."""
     RELEASED_RESOLUTIONS = 12
     """Resolving an occurrence that waits for a released run records it for the dependants that were added since."""
+    FORMER_TRIGGERS = 12
+    """A schedule's zone history keeps each former trigger while it has room, instead of only the last of each zone."""

@@ -3,11 +3,13 @@
 `runner.owner.local_times` evaluates them. The state machine only stores them, because it never reads tzdata.
 """
 
+from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct, json
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.schedule_spec import After, AnyOf, Cron
@@ -54,13 +56,17 @@ def former_periods(schedule: Schedule) -> list[ZonePeriod]:
     return [replace(each, until_ms=min(each.until_ms, coverage.retimed_ms)) for each in periods]
 
 
-def former_zones_after_retiming(stored: Schedule, upstream: Schedule | None, now_ms: int) -> str:
+def former_zones_after_retiming(stored: Schedule, upstream: Schedule | None, now_ms: int, version: int) -> str:
     """Return `Schedule.former_zones` once a definition with other times has replaced the stored one."""
-    periods = former_periods(stored)
-    ended = current_period(stored, upstream, now_ms)
-    if periods and (periods[-1].timezone, periods[-1].upstream_id) == (ended.timezone, ended.upstream_id):
-        periods.pop()  # so that retimings within one zone, however many, displace no other zone
-    periods.append(ended)
+    periods = [*former_periods(stored), current_period(stored, upstream, now_ms)]
+    # Periods are merged so that retimings within one zone, however many, displace no other zone.
+    sources = [(each.timezone, each.upstream_id) for each in periods]
+    mergeable = [index for index, (source, following) in enumerate(pairwise(sources)) if source == following]
+    if not Feature.FORMER_TRIGGERS.is_in(version):
+        if len(periods) - 2 in mergeable:
+            del periods[-2]
+    elif mergeable and len(periods) > MAX_FORMER_ZONES:
+        del periods[mergeable[0]]
     if len(periods) > MAX_FORMER_ZONES:
         forgotten = ZonePeriod(periods[-MAX_FORMER_ZONES - 1].until_ms)
         periods = [forgotten, *periods[-MAX_FORMER_ZONES:]]

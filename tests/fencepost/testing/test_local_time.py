@@ -125,6 +125,22 @@ def test_a_skipped_occurrence_is_backfilled_in_the_zone_that_it_had():
     assert billing.seen["bill"] == ["2026-07-02T00:30+01:00"]
 
 
+@pytest.mark.parametrize("earlier_edits", [0, 2 * MAX_FORMER_ZONES])
+def test_a_skipped_occurrence_keeps_its_zone_when_a_second_edit_returns_to_its_instant(earlier_edits):
+    billing = Billing()
+    for minute in range(earlier_edits):
+        billing.put(cron=f"{minute} 0 * * *", timezone="Europe/London")
+    billing.put(**LONDON, catch_up={"policy": "none"})
+    billing.client.pause("shop/bill")
+    billing.client.advance(DAY)
+    billing.client.resume("shop/bill", catch_up=True)
+    billing.client.advance(60)
+    billing.put(cron="30 1 * * *", timezone="Europe/London")
+    billing.put(cron="30 19 * * *", timezone="America/New_York")  # 00:30 in London
+    billing.backfill("2026-07-01T23:30", "2026-07-01T23:30", include_skipped=True)
+    assert billing.seen["bill"] == ["2026-07-02T00:30+01:00"]
+
+
 @pytest.mark.parametrize("trigger", [{"cron": "0 * * * *"}, {"every": 3600}])
 def test_a_time_of_both_definitions_is_backfilled_in_the_earlier_zone(trigger):
     billing = Billing()

@@ -249,7 +249,8 @@ def _former_zones(commit: Commit, db: sqlite3.Connection, spec: ScheduleSpec, st
         return None
     if occurrence.has_same_times(spec, stored):
         return stored.former_zones
-    return zone_history.former_zones_after_retiming(stored, coverage.upstream_of(db, stored), commit.now_ms)
+    upstream = coverage.upstream_of(db, stored)
+    return zone_history.former_zones_after_retiming(stored, upstream, commit.now_ms, commit.version)
 
 
 def pause_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> tuple[bool, int | None]:
