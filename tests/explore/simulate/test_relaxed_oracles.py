@@ -9,6 +9,7 @@ from msgspec import UNSET, structs
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.facts import Fact
 from fencepost.runner.calendar import timing
+from fencepost.runner.checkpoint.apply.once import second_occurrences
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.rerun import recheck
 from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
@@ -143,6 +144,10 @@ def pass_over_ten_more_days_at_a_retiming(patch):
 
 def keep_a_success_outstanding(patch):
     patch.setattr(outstanding_marks, "without_marks", lambda _commit, run: run)
+
+
+def take_every_holder_for_a_new_time(patch):
+    patch.setattr(second_occurrences, "_has_former_time", lambda *_: False)
 
 
 def list_no_missed_day(patch):
@@ -305,6 +310,11 @@ CASES = {
         saved_plan("holiday_is_withdrawn_after_a_late_shift"),
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
+    ),
+    "month that was paid early before a retiming": (
+        payroll_plan(SUNDAY, PREVIOUS, (SATURDAY, 12, "edit", {"days": "29"}), per="month"),
+        take_every_holder_for_a_new_time,
+        "a paid month is outstanding",
     ),
     "repeat whose skip is pruned": (
         saved_plan("pruned_skip_of_a_repeat"),

@@ -69,7 +69,7 @@ class Bank:
         self._forecast, self._debts, self._launches = Forecast(), {}, []
         self._history = []  # the terms of every accepted file
         self._requested, self._closed = set(), set()  # accounts and dates
-        self._created_at = None
+        self._created_at, self._retimed_at = None, None
         self._excused = set()  # dates that a pause covered
         self._revocable = []  # the paydays among those that a catch-up would still owe
         self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
@@ -148,7 +148,7 @@ class Bank:
         """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
         self._advance()
         names = ("_forecast", "_debts", "_history", "_excused", "_revocable", "_retimed", "_left_out", "_vacated")
-        saved = {name: copy(getattr(self, name)) for name in (*names, "_reopened")}
+        saved = {name: copy(getattr(self, name)) for name in (*names, "_reopened", "_retimed_at")}
         return lambda: vars(self).update(saved)
 
     def deployed(self, terms):
@@ -199,7 +199,7 @@ class Bank:
 
     def _note_retiming(self, before):
         """The period that the former trigger has served may last until its next occurrence that is not excluded."""
-        now = self._now()
+        now = self._retimed_at = self._now()
         today = self._forecast.terms.date_of(now)
         first = min(day for day, each in self._forecast.coming.items() if min(each.nominal, each.due) > now)
         served_until = min((day for day, each in before.items() if each.nominal > now), default=first)
@@ -376,10 +376,16 @@ class Bank:
     def check_settled(self, outstanding):
         """Check that under `once` no item stands only for periods that are paid, whichever of their dates was paid."""
         for item in outstanding if self.per else ():
-            paid = [each.day for each in self._launches if each.has_succeeded and each.account == item.account]
+            payments = (each for each in self._launches if each.has_succeeded and each.account == item.account)
+            paid = [each.day for each in payments if not self._may_pass_for_a_new_time(each)]
             days = self._days_of(item)
             if days and all(day > self._doubted_until() and self._has_period(day, paid) for day in days):
                 self._report(f"a paid {self.per} is outstanding: {item.account} for {min(days)}")
+
+    def _may_pass_for_a_new_time(self, launch):
+        """Return whether only a launch's run, which may be pruned, shows that it had the former times."""
+        is_retimed = self._retimed_at is not None
+        return self.is_pruned and is_retimed and launch.shifted_to <= self._retimed_at < launch.nominal
 
     def _check_vacated(self, listed):
         per = self._history[-1].per
