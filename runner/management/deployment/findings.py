@@ -106,6 +106,7 @@ class Code(StrEnum):
     PAST_TIME = auto()
     PAST_TIME_WHILE_PAUSED = auto()
     PERIOD_WITHDRAWN = auto()
+    RAN_EARLY = auto()
     SETTLED_REPEAT = auto()
     SURPLUS_AFTER_MANUAL_RUN = auto()
     SURPLUS_OF_OTHER_WORK = auto()
@@ -224,6 +225,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.PAST_TIME: _WARNING,
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,
     Code.PERIOD_WITHDRAWN: _NOTE,
+    Code.RAN_EARLY: _REFUSAL,
     Code.SETTLED_REPEAT: _NOTE,
     Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
     Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip

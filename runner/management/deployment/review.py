@@ -28,6 +28,7 @@ from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
     dependant_frequency,
+    early_runs,
     exclusion_edits,
     moved_runs,
     omissions,
@@ -392,5 +393,6 @@ def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | No
         report.add(with_end_of_pause(each, retimed.retiming.new) for each in findings)
         report.served += served
         report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))
+        report.add(early_runs.check_early_runs(context, retimed.retiming, retimed.payments))
         moved = moved_runs.check_moved_run(context, retimed.retiming, retimed.moved_run_ms)
         report.add(with_end_of_pause(each, retimed.retiming.new) for each in moved)

@@ -100,6 +100,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " run nor an outstanding item; if they are not needed, add their dates to `exclude`, or pause the schedule"
         " with `fencepost disable {schedule} --until TIME` instead"
     ),
+    Code.RAN_EARLY: (
+        "{schedule}: a wrong clock may have run it early, for times from {first} to {last}, and the new times could"
+        " run those periods again; apply after that, or add --force and `exclude` the dates that have run"
+    ),
     Code.SHIFTED_TO_CATCH_UP: _SHIFTED_TO_PAST + ", so it is due immediately",
     Code.SHIFTED_AND_MISSED: (
         _SHIFTED_TO_PAST
