@@ -19,6 +19,8 @@ _SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
 _CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose \w+ run\b|\bcheck (that|which)\b|\bthe old definition\b|^caution:")
 _ALTERNATIVE = "The next command runs the old one; if its work was not done"
 _OUTDATED = "is out of date"
+MAX_PASTED = 50
+"""A wrong clock can leave a thousand items, and each paste reads the whole history."""
 FRESH_S = 3
 """For how long the output of the operator's last command counts as advice."""
 
@@ -72,7 +74,7 @@ class Paster:
         cautioned = {line for text in texts for line, warns in offers(text) if warns}
         self._oracle.counts["pastes: commands with a caution"] += len(cautioned)
         fresh = self._safe_commands(answers)
-        for line in self._safe_commands(texts):
+        for line in list(self._safe_commands(texts))[:MAX_PASTED]:
             outcome = await self.paste_line(line)
             is_refused = line in fresh and _is_outdated(outcome)
             self._oracle.require(not is_refused, f"invariant 34: a fresh command was out of date: {line}")
