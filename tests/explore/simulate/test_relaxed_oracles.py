@@ -3,6 +3,8 @@
 `test_idle_slots.py` and `test_unpruned_renames.py` do the same for stalled workers and for renames.
 """
 
+from functools import partial
+
 import pytest
 from msgspec import UNSET, structs
 
@@ -135,9 +137,9 @@ def extend_lost_history_by_a_week(patch):
     patch.setattr(moved_edits, "replan", extended)
 
 
-def pass_over_ten_more_days_at_a_retiming(patch):
+def pass_over_more_days_at_a_retiming(patch, days=10):
     def taken_until_ms(row, *_):
-        return row.watermark_ms + 10 * 86_400_000
+        return row.watermark_ms + days * 86_400_000
 
     patch.setattr(replanning, "_taken_until_ms", taken_until_ms)
 
@@ -293,7 +295,7 @@ CASES = {
     ),
     "new date in a week that has had its payday": (
         payroll_plan("fri", ["previous", 3], (23, 12, "edit", {"days": "thu", "shift": NEXT})),
-        pass_over_ten_more_days_at_a_retiming,
+        pass_over_more_days_at_a_retiming,
         "neither paid nor outstanding",
     ),
     "payday after those in lost history": (
@@ -315,6 +317,11 @@ CASES = {
         payroll_plan(SUNDAY, PREVIOUS, (SATURDAY, 12, "edit", {"days": "29"}), per="month"),
         take_every_holder_for_a_new_time,
         "a paid month is outstanding",
+    ),
+    "new date behind a payday that was paid early": (
+        saved_plan("new_payday_behind_an_early_payment"),
+        partial(pass_over_more_days_at_a_retiming, days=31),
+        "neither paid nor outstanding",
     ),
     "repeat whose skip is pruned": (
         saved_plan("pruned_skip_of_a_repeat"),

@@ -73,7 +73,7 @@ class Bank:
         self._excused = set()  # dates that a pause covered
         self._revocable = []  # the paydays among those that a catch-up would still owe
         self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
-        self._left_out = frozenset()  # excluded dates that a new `shift` left unmoved, and a later payday has passed
+        self._left_out = frozenset()  # new or unmoved dates that an edit finds behind a payday that has passed
         self._reopened = frozenset()  # dates that a late `shift` skipped, and whose holiday was then withdrawn
         self._vacated = {}  # by period that an edit left without a payday, its former and its new nominal times
         self._restores = []  # the time of each, and the position in `_history` of the file in its backup
@@ -172,7 +172,7 @@ class Bank:
         forecast.deploy(terms, now, self._debts.keys(), self._doubted_until())
         added = forecast.coming.keys() - before.keys()
         last_due = max([*self._debts, *self._excused], default=date.min)
-        self._left_out |= {day for day in added if day <= min(unshifted_until, last_due)}
+        self._left_out |= {day for day in added if day <= last_due and (is_retimed or day <= unshifted_until)}
         vacated_times = {at for times in self._vacated.values() for at in times}
         unshifted = {day for day in added if day <= unshifted_until}
         self._reopened |= {day for day in unshifted if forecast.coming[day].nominal in vacated_times}
