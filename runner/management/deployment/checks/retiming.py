@@ -59,6 +59,7 @@ from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.owner.local_times import manual_offset_s
 from fencepost.runner.planning.shift.moves import Placed
+from fencepost.runner.planning.shift.pauses import is_paused
 from fencepost.runner.planning.shift.replanning import taken_until_ms
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, FullName, ScheduleSpec, ServedPeriod
 
@@ -322,7 +323,9 @@ def _next_change(retiming: Retiming, now_ms: int) -> Placed | None:
     old, new = (next_run(timing, now_ms) for timing in (retiming.old, retiming.new))
     changes = [] if new is None else [Placed(new.at_ms, new.at_ms)]
     if old is not None:
-        due_ms = old.at_ms if retiming.root is None else due_times.due_ms(retiming.root, old.at_ms)
+        # One that falls due early in a pause is still undecided.
+        root = retiming.root
+        due_ms = old.at_ms if root is None or is_paused(root) else due_times.due_ms(root, old.at_ms)
         changes.append(Placed(old.at_ms, min(due_ms, old.at_ms)))  # one that waits survives the edit
     return min(changes, key=lambda each: each.due_ms, default=None)
 
