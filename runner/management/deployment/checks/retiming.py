@@ -3,6 +3,7 @@
 import dataclasses
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal, NamedTuple, TypeAlias
 
 from msgspec import UNSET
@@ -208,10 +209,11 @@ def _records_own_gaps(commit: Commit, spec: ScheduleSpec, row: Schedule, plan: D
 
 
 def _read_earlier_run(commit: Commit, row: Schedule, last_ms: int | None) -> Dated | None:
-    noted = noted_occurrence(commit.tables, row, row.served_periods[-1]) if row.served_periods else None
-    if noted is not None and queries.run_or_skip_at(commit.tables, row.schedule_id, noted.at_ms) is not None:
-        noted = None  # the record also shows whether it ran
-    return latest_dated(noted, None if last_ms is None else latest_earlier_run(commit.tables, row, last_ms))
+    db = commit.tables
+    noted = filter(None, (noted_occurrence(db, row, period) for period in reversed(row.served_periods)))
+    # A record also shows whether it ran.
+    unrecorded = (each for each in noted if queries.run_or_skip_at(db, row.schedule_id, each.at_ms) is None)
+    return latest_dated(next(unrecorded, None), None if last_ms is None else latest_earlier_run(db, row, last_ms))
 
 
 def _upstream_change(spec: ScheduleSpec, plan: Deployment) -> _UpstreamChange | None:
@@ -536,7 +538,12 @@ def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None
     history = _possible_history(retiming, head, now_ms)
     if retiming.overdue_ms is not None:
         now_ms = retiming.overdue_ms - 1  # that run is still to come
-    found = compare_calendars(retiming.old, retiming.new, history, now_ms, counts_origin=retiming.is_critical)
+    compare = partial(compare_calendars, retiming.old, retiming.new, now_ms=now_ms, counts_origin=retiming.is_critical)
+    found = compare(history)
+    if found is None and history.dated and not history.dated.has_run and retiming.dated_earlier:
+        # A skip with a later local date must not hide the last run.
+        hidden = compare(history._replace(dated=retiming.dated_earlier))
+        found = hidden if isinstance(hidden, Repeat) else None
     if not isinstance(found, Gap):
         return found
     if row.deleted_ms is not None or row.reached_max_runs:
