@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.service import Management
-from fencepost.runner.management.deployment.checks import shifted_times
+from fencepost.runner.management.deployment.checks import retiming, shifted_times
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
@@ -150,6 +150,10 @@ def keep_a_success_outstanding(patch):
 
 def take_every_holder_for_a_new_time(patch):
     patch.setattr(second_occurrences, "_has_former_time", lambda *_: False)
+
+
+def warn_of_no_delay(patch):
+    patch.setattr(retiming, "_find_delay", lambda *_: None)
 
 
 def list_no_missed_day(patch):
@@ -322,6 +326,16 @@ CASES = {
         saved_plan("new_payday_behind_an_early_payment"),
         partial(pass_over_more_days_at_a_retiming, days=31),
         "neither paid nor outstanding",
+    ),
+    "missed week that a new time has paid": (
+        saved_plan("new_time_pays_a_missed_week"),
+        omit_every_caution,
+        "paid by two runs",
+    ),
+    "advised start after pruned history": (
+        saved_plan("advised_start_after_pruned_history"),
+        warn_of_no_delay,
+        "neither paid nor",
     ),
     "repeat whose skip is pruned": (
         saved_plan("pruned_skip_of_a_repeat"),

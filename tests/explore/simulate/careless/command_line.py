@@ -86,11 +86,15 @@ class CommandLineScenario(Deployment):
         """Run a command, and keep those that it prints."""
         outcome = await self._cli.command(*words)
         self.cluster.pulse_at_next_deadline()
-        for line in _COMMAND.findall("\n".join((*outcome.output, str(outcome.error)))):
+        for line in _COMMAND.findall(self._heeded("\n".join((*outcome.output, str(outcome.error))))):
             if _OVERRIDES.isdisjoint(line.split()):
                 self._advice[line.strip()] = None
         self.oracle.counts[f"{words[0]}: {'accepted' if outcome.succeeded else 'refused'}"] += 1
         return outcome
+
+    def _heeded(self, text):
+        """Return the part of an output whose commands the operator may paste."""
+        return text
 
     async def _apply(self, tables, *, prunes=True, preamble=""):
         path = self.home / "schedules.toml"

@@ -18,6 +18,7 @@ from tests.explore.simulate.careless.worker import SLOW_S
 from tests.explore.simulate.operations.scenario import NAMESPACE
 
 _TIMES = {"rhythm", "day", "hour", "zone"}
+_PAID_AT_A_NEW_TIME = re.compile(r"(?i)a scheduled run succeeded.*times changed.*(\n +fencepost backfill.*)?")
 MAX_ATTESTATION_DAYS = 30
 """After a restore, an attestation waits until every worker could have polled, which takes days here."""
 
@@ -260,6 +261,10 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
     async def do_backfill(self, account, hours, includes_skipped):
         options = ["--include-skipped"] * includes_skipped
         await self._command("backfill", self._name_of(account), *self._last_hours(hours), *options)
+
+    def _heeded(self, text):
+        # Without `once`, only this caution keeps a backfill from repeating the period that a new time has paid.
+        return _PAID_AT_A_NEW_TIME.sub("", text) if self._releases and self._releases[-1].is_plain else text
 
     async def do_paste(self):
         if self._releases[-1].is_plain:  # without `once`, nothing keeps a manual run from repeating a period

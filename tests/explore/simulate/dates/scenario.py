@@ -16,6 +16,7 @@ from tests.explore.simulate.operations.timetable import timestamp
 from tests.support.item_commands import unmarked_command_of
 
 _COMMAND = re.compile(r"`fencepost ((?:backfill|rerun|trigger) [^`]+)`")
+_POSSIBLE_RUN = re.compile(r"ran or may have run at (\S+Z)")
 _START = re.compile(r'start = "([^"]+)"')
 
 
@@ -161,9 +162,21 @@ class DateScenario(Deployment):
         if starts := _START.findall(text):
             self._start = max(starts)
             self.oracle.counts["advised starts"] += 1
-            self._require_no_gap(await self._apply())
+            reply = await self._apply()
+            if self._rests_on_pruned_history(text):
+                for caution in reply.get("cautions", ()):
+                    self._note_unrepaired(caution)
+            else:
+                self._require_no_gap(reply)
         for command in _COMMAND.findall(text):
             await self._paste(command)
+
+    def _rests_on_pruned_history(self, warning):
+        """Return whether a repeat is only assumed. Its advice may then leave a period out, with a warning of its own."""
+        assumed_s = [datetime.fromisoformat(at).timestamp() for at in _POSSIBLE_RUN.findall(warning)]
+        launched_s = [each.started_s for each in self.oracle.launches()]
+        is_false = any(all(abs(at_s - each) > 60 for each in launched_s) for at_s in assumed_s)
+        return self._shape["is_pruned"] and is_false
 
     async def _settle_outstanding(self):
         """Run the command in each item's text or action, or else resolve it."""
