@@ -36,10 +36,11 @@ class NamedPeriods:
             return None
         triggered_s = self.cluster.now_s()
         outcome = await self._command("trigger", self._name_of(account), "--period", _argument(*named))
+        if outcome.value and outcome.value.get("run_id"):  # a skipped run has its period too, and can be resolved
+            self.oracle.named(outcome.value["run_id"], *named)
         if not outcome.succeeded:
             return None
         self.oracle.triggers[outcome.value["run_id"]] = triggered_s
-        self.oracle.named(outcome.value["run_id"], *named)
         return outcome.value["run_id"]
 
     async def do_resolve_period(self, account, days_ago, is_done):
