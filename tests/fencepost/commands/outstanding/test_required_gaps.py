@@ -135,6 +135,18 @@ def test_each_month_before_a_later_start_is_paid_or_outstanding(office, once, co
     assert (sorted(office.done["pay"]), office.outstanding()) == ([4, 5, 6, 7], [])
 
 
+@EITHER
+@pytest.mark.parametrize("rename", [{"renamed_from": "payroll"}, {}], ids=["declared", "pruned"])
+def test_the_months_before_a_later_start_survive_a_rename(office, once, rename):
+    delayed = payroll(20, start="2027-07-01", **once)
+    office.deploy(payroll(20, **once))
+    office.deploy(delayed)
+    office.live_until(4, 10)
+    office.deploy(delayed | {"name": "wages"} | rename)
+    office.live_until(7, 31)
+    assert (office.done["pay"], office.outstanding()) == ([7], [("wages", "period_omitted")] * 3)
+
+
 def test_no_plain_rerun_repeats_an_omitted_month_that_was_triggered_before_its_former_time(office):
     office.deploy(payroll(20))
     office.live_until(4, 10)

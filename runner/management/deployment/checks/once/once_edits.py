@@ -102,7 +102,9 @@ def onces_of(row: Schedule) -> list[Once]:
 
 
 def may_concern_once(context: Context, spec: ScheduleSpec) -> bool:
-    rows = filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name)))
+    rows = list(filter(None, (context.plan.rows.get(spec.full_name), context.plan.replaced.get(spec.full_name))))
+    if any(row.omitted and row.spec.name != spec.name for row in rows):
+        return True  # a rename, like any edit, keeps only the omitted periods that its review lists
     if spec.once or any(onces_of(row) or row.omitted for row in rows):
         return not (context.is_unchanged(spec) or _edits_only_business_days(context, spec))
     return may_need_search(context, spec) or (
