@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.apply.rerun import recheck
 from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.api.outstanding import decision_causes
@@ -154,6 +155,10 @@ def take_every_holder_for_a_new_time(patch):
 
 def warn_of_no_delay(patch):
     patch.setattr(retiming, "_find_delay", lambda *_: None)
+
+
+def overlook_forgotten_schedules(patch):
+    patch.setattr(coverage, "_has_row", lambda *_: False)
 
 
 def list_no_missed_day(patch):
@@ -336,6 +341,11 @@ CASES = {
         saved_plan("advised_start_after_pruned_history"),
         warn_of_no_delay,
         "neither paid nor",
+    ),
+    "time of a forgotten schedule under other tzdata": (
+        saved_plan("new_tzdata_after_a_forgotten_deletion"),
+        overlook_forgotten_schedules,
+        "reported as not run although it launched",
     ),
     "repeat whose skip is pruned": (
         saved_plan("pruned_skip_of_a_repeat"),

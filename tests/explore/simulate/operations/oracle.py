@@ -368,7 +368,10 @@ class Oracle:
         for row in rows:
             occurrence = self._identify(name, seconds(row["at"]))
             denies = row.get("launch") == "never_launched" or "did not run" in row["says"]
-            if denies and self.histories[name].launches_of(occurrence):
+            launches = self.histories[name].launches_of(occurrence)
+            if row["what"] == "before_definition":  # a forgotten schedule may have had other tzdata
+                launches = [each for each in launches if each.scheduled_s == seconds(row["at"])]
+            if denies and launches:
                 self._violation("rule 2: reported as not run although it launched", name, occurrence)
 
     def check_deleted_schedule(self, name, rows):
