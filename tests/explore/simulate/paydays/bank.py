@@ -384,8 +384,10 @@ class Bank:
 
     def _may_pass_for_a_new_time(self, launch):
         """Return whether only a launch's run, which may be pruned, shows that it had the former times."""
-        is_retimed = self._retimed_at is not None
-        return self.is_pruned and is_retimed and launch.shifted_to <= self._retimed_at < launch.nominal
+        terms = self._history[-1]
+        has_new_time = terms.is_nominal(launch.day) and terms.time_on(launch.day) == launch.nominal
+        follows_retiming = self._retimed_at is not None and self._retimed_at < launch.nominal
+        return self.is_pruned and follows_retiming and not has_new_time
 
     def _check_vacated(self, listed):
         per = self._history[-1].per
@@ -410,7 +412,8 @@ class Bank:
                 continue
             payments = [each for each in self._launches_of(item.account, day) if each.has_succeeded]
             # Without `once`, a new hour gives a paid date a second occurrence, which a person has to resolve.
-            if any(self.per or item.first <= each.nominal <= item.last for each in payments):
+            settles = (self.per and not self._may_pass_for_a_new_time(each) for each in payments)
+            if any(settles) or any(item.first <= each.nominal <= item.last for each in payments):
                 self._report(f"a paid date is outstanding: {item.account} for {day}")
             has_occurrence = day in self._debts or (PAYROLL, day) in self._requested
             if day in self._excused and not has_occurrence:
