@@ -44,6 +44,7 @@ class Launch:
     triggered_s: float | None = None
     has_succeeded: bool = False
     per: str | None = None
+    deleted_accounts: tuple[str, ...] = ()
 
     @property
     def is_manual(self):
@@ -164,7 +165,7 @@ class Bank:
 
     def launched(self, name, launch):
         """Check the first launch of a run against the other runs of its period."""
-        per = self._per_by_name[name]
+        per, launch.deleted_accounts = self._per_by_name[name], tuple(self._deleted_at)
         self._check_not_resolved(launch, per)
         earlier = [each for each in self._launches if each.account == launch.account]
         if own := [each for each in earlier if each.run_id == launch.run_id]:
@@ -414,7 +415,8 @@ class Bank:
         """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""
         manual = (each for each in self._launches if each.is_manual and each.has_succeeded and not each.is_test)
         upstream = (each for each in manual if each.account == due.paused_upstream and each.per == due.per)
-        return not due.is_omitted and any(due.includes(each.day) for each in upstream)
+        followed = (each for each in upstream if due.account not in each.deleted_accounts)
+        return not due.is_omitted and any(due.includes(each.day) for each in followed)
 
     def _is_covered(self, due, items):
         own = (days for item, days in items if item.account == due.account and item.run_id not in self.tests)
