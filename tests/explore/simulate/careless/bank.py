@@ -364,6 +364,9 @@ class Bank:
         occurrences = [each for each in dues if not each.is_omitted and item.first <= each.local <= item.last]
         # An omitted time moves by a second if the new trigger has it too.
         omitted = [each for each in dues if each.is_omitted and abs((each.local - item.first).total_seconds()) <= 1]
+        # If an edit has given its period an occurrence again, the item has that time by coincidence.
+        served = [each.local.date() for each in dues if not each.is_omitted]
+        omitted = [each for each in omitted if not any(map(each.includes, served))]
         if occurrences or omitted:
             return {each.local.date() for each in occurrences or omitted}
         # A manual run has the zone of its time. A backfill of a time that was never due has that of any later one.
