@@ -103,14 +103,23 @@ def noted_occurrence(db: sqlite3.Connection, schedule: Schedule, period: ServedP
 
 
 def latest_earlier_run(db: sqlite3.Connection, schedule: Schedule, last_ms: int) -> Dated | None:
-    """Return the latest by local time of the runs that an earlier zone may have dated after the time `last_ms`."""
-    retimed_ms = coverage_of(coverage.root_of(db, schedule)).retimed_ms
-    span_ms = (last_ms - _MAX_ZONE_DIFFERENCE_MS, min(last_ms, max(retimed_ms, coverage_of(schedule).retimed_ms)))
+    """Return the latest by local time of the runs that another zone may have dated after the time `last_ms`."""
+    retimed_ms = max(coverage_of(coverage.root_of(db, schedule)).retimed_ms, coverage_of(schedule).retimed_ms)
+    is_in_order = retimed_ms < last_ms and not _has_former_zone(db, schedule, last_ms)
+    span_ms = (last_ms - _MAX_ZONE_DIFFERENCE_MS, retimed_ms if is_in_order else last_ms)
     if span_ms[0] > span_ms[1]:
         return None
     times_ms = coverage.recorded_times(db, schedule.schedule_id, span_ms, _MAX_EARLIER_RUNS, newest=True)
     occurrences = (dated_occurrence(db, schedule, at_ms) for at_ms in sorted(times_ms))
     return latest_dated(*(each for each in occurrences if each is not None and each.has_run))
+
+
+def _has_former_zone(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether a time is that of an omitted period, which can follow runs that have later local dates."""
+    record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
+    if not isinstance(record, Run) or record.utc_offset_s is None:
+        return False
+    return record.utc_offset_s != occurrence_offset_s(db, schedule, at_ms)
 
 
 def dated_occurrence(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> Dated | None:
