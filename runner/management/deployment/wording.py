@@ -63,7 +63,7 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.REPLACES_OTHER_SOURCE: (
         "{schedule}: belongs to {old}, and {new} replaces it with other work; if they are unrelated, choose another"
         " name or namespace; to edit it for its owner, use `fencepost apply -f - < FILE`; if it is yours, and"
-        " your file's name varies, add --force this time, and always apply it with the same --set NAME"
+        " your file's name varies, take it over, and from then on apply it with the same --set NAME"
     ),
     Code.RETURNS_PAUSED: "{schedule}: disabled before it was pruned, and still disabled; see `fencepost enable`",
     Code.TAKEN_OVER: "{schedule}: taken over from {old} by {new}",
