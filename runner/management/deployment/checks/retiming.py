@@ -595,14 +595,22 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
         may_be_lost = last_ms <= _lost_until_ms(row, head) and last_ms not in retiming.withdrawn_ms
         if is_due or may_be_lost:
             history = History(last_ms, has_run=True, old_since_ms=since_ms)
-    return history._replace(served=row.served_periods)
+    return history._replace(served=_served_without(row, retiming.withdrawn_ms))
+
+
+def _served_without(row: Schedule, withdrawn_ms: Collection[int]) -> list[ServedPeriod]:
+    """Return the served periods without their notes of withdrawn skips, which would pass for pruned runs."""
+    return [
+        replace(each, last_ms=None, latest_local=UNSET) if each.last_ms in withdrawn_ms else each
+        for each in row.served_periods
+    ]
 
 
 def _possible_history(retiming: Retiming, head: Head, now_ms: int) -> History:
     """Like `_history_of`, but also allow for the runs from before the previous edit, whose records may be lost."""
     history = _history_of(retiming, head, now_ms)
     dated = latest_dated(history.latest_by_date(retiming.old), retiming.dated_earlier)
-    periods = retiming.row.served_periods
+    periods = history.served
     if history.last_ms is None and periods and periods[-1].last_ms is not None:
         history = history._replace(last_ms=periods[-1].last_ms, has_run=True)
     history = history._replace(dated=dated)
