@@ -11,6 +11,7 @@ from tests.explore.simulate.dates import oracle
 from tests.explore.simulate.dates.plans import SHAPE_ODDS, date_plan, draw_dates
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.simulate import saved_plan
 
 
 def result_of(plan):
@@ -25,6 +26,11 @@ def test_fixed_seeds():
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts
     assert counts.keys() >= {"advised starts", "pasted backfills"}
+
+
+def test_the_first_advised_start_avoids_the_later_date_of_a_manual_run_too():
+    result = result_of(saved_plan("move_to_the_west_after_a_manual_run"))
+    assert (result.violations, result.oracle.counts["advised starts"]) == ([], 1)
 
 
 def moved(unit, old, edit, day):
