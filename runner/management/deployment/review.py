@@ -58,8 +58,8 @@ from fencepost.runner.management.deployment.checks.retiming import (
     check_retiming,
     read_retiming,
     skips_for_lost_history,
-    with_end_of_pause,
 )
+from fencepost.runner.management.deployment.checks.retiming_findings import with_end_of_pause
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.deployment.large_pruning import begin_search

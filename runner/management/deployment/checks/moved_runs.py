@@ -15,7 +15,8 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.dependants import predecessors
 from fencepost.runner.checkpoint.tables.schedules import coverage
-from fencepost.runner.management.deployment.checks.retiming import Retiming, find_repeat, finding_of
+from fencepost.runner.management.deployment.checks.retiming import Retiming, find_repeat
+from fencepost.runner.management.deployment.checks.retiming_findings import finding_of
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Finding
 

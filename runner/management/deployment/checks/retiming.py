@@ -9,7 +9,6 @@ from typing import Literal, NamedTuple, TypeAlias
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, timing_of
 from fencepost.runner.calendar.periods import has_several_per_period, unbounded
 from fencepost.runner.calendar.retiming import (
@@ -28,7 +27,6 @@ from fencepost.runner.calendar.retiming import (
 )
 from fencepost.runner.calendar.searches import next_run
 from fencepost.runner.calendar.served_periods import find_served_periods, surplus_times
-from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant
 from fencepost.runner.checkpoint.apply.schedules.first_watermark import new_past_times, planning_start
@@ -48,11 +46,11 @@ from fencepost.runner.management.advice.outstanding.surplus import (
     latest_earlier_run,
     noted_occurrence,
 )
+from fencepost.runner.management.deployment.checks.retiming_findings import finding_of
 from fencepost.runner.management.deployment.checks.surplus import (
     GuardedWork,
     chain_after_apply,
     check_other_work,
-    finding_of_repeat,
     finding_of_surplus,
     read_guarded_work,
 )
@@ -646,32 +644,3 @@ def _possible_backfill(retiming: Retiming, head: Head, latest: Dated) -> Dated |
 def _lost_until_ms(row: Schedule, head: Head) -> int:
     """Return the time up to which retention or a restore may have removed the schedule's records."""
     return max(row.pruned_before_ms or 0, head.restored_ms or 0)
-
-
-def finding_of(spec: ScheduleSpec, found: Repeat | Gap) -> Finding:
-    if isinstance(found, Repeat):
-        return finding_of_repeat(spec, Times(found.ran_ms, found.at_ms, found.start_ms))
-    needs_force = bool(found.missed_ms) and not found.is_certain
-    caution = Caution(_kind_of_gap(found).value, spec.qualified_name, needs_force=needs_force)
-    times = Times(found.dropped_ms, found.next_ms, found.start_ms, found.missed_ms)
-    return Finding.of_caution(caution).with_times(times)
-
-
-def with_end_of_pause(finding: Finding, new: Timing) -> Finding:
-    """End the pause that leaves out a dependant's repeat before its next run, which `shift` can bring forward."""
-    caution, times = finding.caution, finding.times
-    if caution is None or times is None or caution.kind != Code.REPEATED_PERIOD or caution.other is None:
-        return finding
-    if times.start_ms is None or times.start_ms == times.new_ms:
-        return finding  # no pause is advised
-    due_ms = moved_ms(new, times.start_ms)
-    if due_ms is None or due_ms >= times.start_ms:
-        return finding
-    # A `start` equal to `new_time` would mean that no pause is advised.
-    return finding.with_times(times._replace(start_ms=due_ms - 1_000))
-
-
-def _kind_of_gap(gap: Gap) -> Code:
-    if not gap.is_local:
-        return Code.SHIFTED_PERIOD
-    return Code.SKIPPED_PERIOD if gap.missed_ms or gap.is_current else Code.SKIPPED_DATE

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.states.once import PeriodRecord
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import Dates, period_dates
 from fencepost.runner.management.deployment.checks.once.once_edits import Former, OnceEdit
-from fencepost.runner.management.deployment.checks.retiming import with_end_of_pause
+from fencepost.runner.management.deployment.checks.retiming_findings import with_end_of_pause
 from fencepost.runner.management.deployment.checks.surplus import finding_of_repeat
 from fencepost.runner.management.deployment.findings import Code, Finding, Times
 from fencepost.runner.management.forms.due_times import without_skips
