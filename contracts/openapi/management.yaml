@@ -4986,7 +4986,7 @@ components:
       schema:
         type: integer
         minimum: 1
-        maximum: 12
+        maximum: 13
     key:
       name: Idempotency-Key
       in: header

@@ -20,9 +20,9 @@ from fencepost.runner.checkpoint.ops import (
     schedule_ops,
 )
 
-VERSION: Final = 12
+VERSION: Final = 13
 """The highest cluster version that this release can apply."""
-RELEASED_VERSION: Final = 11
+RELEASED_VERSION: Final = 12
 """The highest cluster version of any release. Its behavior is fixed: a new `Feature` needs a higher version."""
 
 
