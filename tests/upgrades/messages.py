@@ -9,6 +9,7 @@ from fencepost.cluster import messages as voters
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, encode_version_raise
 from fencepost.worker import protocol as workers
 from fencepost.worker.protocol.adoption import PodSummary
+from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnessed
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.offers import OfferRequest, Offers
@@ -96,6 +97,13 @@ def with_workers() -> Iterator[Any]:
         workers.Finish(**of, succeeded=False, reason="timeout", ended_ms=2, stop_cause="timeout", killed_processes=2),
         workers.CannotTell(**of, never_launched=True),
         workers.Quiet(**of, stop_cause="shutdown", never_launched=True),
+        workers.Finish(
+            **of, succeeded=False, reason="exit", ended_ms=2, failure_kind="cut_off", stop_cause=workers.KILL
+        ),
+        *(
+            workers.Quiet(**of, interrupted=workers.Interruption("succeeded", 2), stop_cause=cause)
+            for cause in (workers.HOOK, workers.BACKGROUND)
+        ),
     ]
     assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
     claims = [
@@ -103,6 +111,7 @@ def with_workers() -> Iterator[Any]:
         for n, (target, at) in enumerate(targets)
     ]
     nested = (ValueType(shapes=("array",), items=0), ValueType(shapes=("integer",), choices=(1, 2)))
+    nested += (ValueType(shapes=("object",), is_closed=True),)
     form = TaskForm("close", (Parameter("day", ("integer",), (1, 2), types=(nested,), coerces=True),))
     held = [
         workers.Held("r9", 1, "accepted", observable=True),
@@ -114,6 +123,7 @@ def with_workers() -> Iterator[Any]:
     poll = msgspec.structs.replace(poll, extensions=["webhook.method"], reserve=4, users=["ann"], code_version="v1")
     own_pod = WorkerPod("apps", "shop-1", "uid-1", "worker")
     poll = msgspec.structs.replace(poll, left_out=LeftOut("macOS", ("render",)), pod=own_pod)
+    poll = msgspec.structs.replace(poll, declared=Declarations(("demo/close",), ("shop",)))
     mark, sightings = HistoryMark(1, 4, 5, 7, "signed"), [workers.Sighting("r7", 1, "x7", adopts=True)]
     untracked = PodSummary("jobs", "report-1", "demo", "report", "Failed", 3, is_marked=True, is_deleted=False)
     sightings.append(workers.Sighting("r5", 1, "x5", adopts=False, pod=untracked))

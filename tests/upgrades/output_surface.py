@@ -68,6 +68,7 @@ READS = (
     ("why", {"schedule": "ops/payout", "from": LEAP_DAY, "to": LEAP_DAY}),
     ("next", {"schedule": "ops/payout", "explain": True}),
     ("propose_attestation", {"run": "$lost", "attempt": 1}),
+    ("decisions", {}),
 )
 ATTESTER = {"attester": "ann", "statement": "it has exited", "evidence": "ps lists nothing"}
 CHANGES = (

@@ -1,6 +1,7 @@
 """Write a release's fixtures. `freeze.py` runs this inside an export of the release's source tree."""
 
 import asyncio
+import itertools
 import json
 import shutil
 import subprocess
@@ -8,9 +9,11 @@ import sys
 import tarfile
 import tempfile
 import uuid
+from collections import defaultdict
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -36,52 +39,35 @@ from tests.upgrades.replay import replay, save_logs
 SUITES = (
     "tests/runner/checkpoint",
     "tests/runner/admission",
-    *(
-        f"tests/runner/owner/test_{name}.py"
-        for name in ("accepted_clock", "cancellation", "draining", "loop", "restoring", "timed_pause")
-    ),
-    *(f"tests/runner/owner/test_{name}.py" for name in ("failed_starts", "stranded", "task_versions")),
-    *(f"tests/runner/owner/test_{name}.py" for name in ("adoption", "attempt_hosts", "rewind")),
-    *(
-        f"tests/runner/management/test_{name}.py"
-        for name in ("backfilling", "job_routes", "joining", "occurrence_rules", "params", "target_scope")
-    ),
-    *(f"tests/runner/owner/test_{name}.py" for name in ("forced_backfills", "rechecked_reruns", "stranded_reruns")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("condition_monitor", "pages", "value_changes")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("after_incidents", "dependants", "queued_reruns")),
-    *(f"tests/fencepost/commands/test_apply_{name}.py" for name in ("advice", "renames", "retiming")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("lasting_failures", "lost_work", "outstanding_alerts")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("repaired_rules", "replaced_dependants", "resolving")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("resolved_alerts", "runs_behind_reruns")),
-    *(f"tests/fencepost/commands/test_{name}.py" for name in ("dependent_work", "stored_refusals")),
-    *(f"tests/runner/owner/test_{name}.py" for name in ("idempotent", "retry_now")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("idempotent", "late_alerts", "stopped_work")),
-    *(f"tests/fencepost/commands/test_{name}.py" for name in ("held_back_dependants", "retry_now", "safe_advice")),
-    *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_past_times", "marks", "restored")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("recovering_schedules", "retrying")),
-    *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_copies", "interval_origin", "late_dependants")),
-    *(
-        f"tests/fencepost/commands/test_{name}.py"
-        for name in ("rerun_after_false", "retimed_advice", "retimed_payments")
-    ),
-    *(
-        f"tests/runner/management/test_{name}.py"
-        for name in ("killed_processes", "returning_workers", "stored_results")
-    ),
-    *(f"tests/runner/owner/test_{name}.py" for name in ("local_times", "once_planning")),
-    *(
-        f"tests/fencepost/commands/test_once_{name}.py"
-        for name in ("edits", "payments", "refusals", "skips", "trigger")
-    ),
-    *(f"tests/fencepost/commands/test_{name}.py" for name in ("apply_limits", "chain_cautions", "manual_run_periods")),
-    *(f"tests/fencepost/commands/test_{name}.py" for name in ("moved_and_retimed", "retimed_chains", "retimed_dates")),
-    *(f"tests/runner/management/test_{name}.py" for name in ("exclusion_edits", "found_jobs", "shifted_reports")),
-    *(f"tests/runner/planning/shift/test_moved_{name}.py" for name in ("edits", "history")),
     "--ignore=tests/runner/checkpoint/deployment/test_bounded_apply.py",
 )
+MODULE_FOLDERS = (
+    "runner/management",
+    "runner/owner",
+    "runner/planning/shift",
+    "fencepost/commands",
+    "fencepost/testing",
+)
+MODULES = """
+    accepted_clock adoption advice_on_differences after_incidents apply_advice apply_copies apply_limits
+    apply_outcomes apply_ownership apply_past_times apply_renames apply_retiming attempt_hosts backfilling
+    cancellation chain_cautions condition_monitor decisions dependants dependent_work distant_jobs draining
+    early_runs exclusion_edits failed_starts failure_groups forced_backfills found_jobs held_back_dependants
+    holiday_edits idempotent interval_origin job_routes joining killed_processes lasting_failures late_alerts
+    late_dependants local_times loop lost_work manual_run_periods marks missed_payments moved_and_retimed
+    moved_edits moved_history named_periods never_applied occurrence_rules once_advice once_edits once_payments
+    once_planning once_refusals once_skips once_trigger ordinary_edits outstanding_alerts pages params queue_alerts
+    queued_reruns rechecked_reruns recovering_schedules repaired_rules replaced_dependants required_default
+    required_gaps rerun_after_false resolved_alerts resolving restored restoring retimed_advice retimed_chains
+    retimed_dates retimed_payments retry_now retrying returning_workers rewind runs_behind_reruns safe_advice
+    settled_repeats shifted_reports stopped_work stored_refusals stored_results stranded stranded_reruns
+    target_scope task_versions timed_pause used_ids value_changes
+"""
+"""Further test modules whose logs are recorded, wherever they are in `MODULE_FOLDERS`."""
 MAX_LOG_BYTES = 60_000
 MAX_LOG_ROWS = 1_000
 MAX_LOGS_PER_TEST = 12
+MAX_TEST_S = 1.0
 ON_A_FIXED_HOST = """
 from fencepost.worker.engine.linux import host, own_pod
 
@@ -139,6 +125,7 @@ SCRIPTS = {
     "fails": "echo disk full >&2; exit 3",
     "loses-its-keeper": "sleep 1; kill -KILL $PPID",
     "outlives-its-worker": f"echo started; {WAIT_FOR_RELEASE}; exit 7",
+    "leaves-a-process": "sleep 600 &",
     "pending": "true",
 }
 DEFINITIONS = """
@@ -316,6 +303,23 @@ idempotent = false
 retention = "3650d"
 command.shell = 'echo "{name} $FENCEPOST_SCHEDULED_FOR_LOCAL $FENCEPOST_SHIFTED_TO" >> shifted'
 """
+OWNED = """
+[[schedule]]
+namespace = "demo"
+name = "{name}"
+cron = "{at.minute} {at.hour} * * *"
+timezone = "{at.tzinfo}"
+retention = "3650d"
+command.shell = "echo {name} >> owned"
+"""
+DEPENDANT = """
+[[schedule]]
+namespace = "demo"
+name = "after-postponed"
+after = "postponed"
+retention = "3650d"
+command.shell = "echo dependant >> owned"
+"""
 LEAP_DAY = ("--from", "2024-02-29T00:00:00Z", "--to", "2024-02-29T00:00:00Z")
 
 
@@ -332,10 +336,34 @@ class Note(pydantic.BaseModel):
     author: str = "nobody"
 
 
+def find_modules():
+    for name in MODULES.split():
+        paths = [str(path) for folder in MODULE_FOLDERS for path in Path("tests", folder).rglob(f"test_{name}.py")]
+        assert paths, f"this release has no test_{name}.py"
+        yield from paths
+
+
+class ShortCases:
+    """A pytest plugin that deselects the slowest tests, and the cases of each other one beyond the logs that it keeps."""
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items):
+        durations = (line.rpartition(" ") for line in Path("tests/durations.txt").read_text().splitlines()[1:])
+        slow = {name for name, _, seconds in durations if float(seconds) > MAX_TEST_S}
+        counts = defaultdict(itertools.count)
+
+        def is_short(function):
+            return function not in slow and next(counts[function]) < MAX_LOGS_PER_TEST
+
+        items[:] = [
+            item for item in items if item.path.stem == "test_stories" or is_short(item.nodeid.partition("[")[0])
+        ]
+
+
 def record_logs():
     recorder = LogRecorder()
     recorder.record_scenarios()
-    assert pytest.main(["-q", "--timeout=0", *SUITES], plugins=[recorder]) == 0
+    assert pytest.main(["-q", "--timeout=0", *SUITES, *find_modules()], plugins=[recorder, ShortCases()]) == 0
     logs, seen = {}, set()
     for test, recorded in recorder.logs.items():
         for n, log in enumerate(recorded if test.startswith("test_stories") else recorded[:MAX_LOGS_PER_TEST]):
@@ -378,8 +406,8 @@ def submit_jobs(cluster, out):
             job = client.submit("shop.charge", id=name, args={"order": 2}, delay=timedelta(days=3650), **KEPT)
         job.cancel()
         # No worker has this task yet, so a later release delivers its arguments.
-        patch = fencepost.NewJob("shop.patch", {"rows": [Patch(id=1, name="x"), Patch(id=2, email=None)]})
-        client.submit_many({"Partial": patch}, **KEPT)
+        update = fencepost.NewJob("shop.patch", {"rows": [Patch(id=1, name="x"), Patch(id=2, email=None)]})
+        client.submit_many({"Partial": update}, **KEPT)
         client.submit("shop.note", id="Computed", args={"note": Note(text="x"), "data": b"\xffhi"}, **KEPT)
         postponed = client.submit("shop.charge", id="Postponed", args={"order": 3}, delay=60, **KEPT)
         postponed.reschedule(delay=timedelta(days=3650))
@@ -529,6 +557,52 @@ def leave_served_period(cluster):
     apply(first + timedelta(minutes=90))
 
 
+def leave_named_periods(cluster):
+    """Pay one day that is due in 90 minutes by its name, and record another as paid. Return the day and the run."""
+    at = datetime.now(zone_at_noon()) + timedelta(minutes=90)
+    day = at.date().isoformat()
+    apply_file(cluster, "named.toml", ONCE.format(name="named", at=at) + ONCE.format(name="recorded", at=at))
+    run_id = trigger(cluster, "named", "Succeeded", "--period", day)
+    done = cluster.cli("resolve", "demo/recorded", "--period", day, "--done", "--because", "paid by cheque")
+    assert done.returncode == 0, done.stderr
+    return {"day": day, "run": cluster.json("show", run_id)}
+
+
+def leave_omitted_day(cluster):
+    """Leave out an occurrence that is due in 90 minutes, of a chain that a file owns. Return its time and the file."""
+    at = (datetime.now(zone_at_noon()) + timedelta(minutes=90)).replace(second=0, microsecond=0)
+    upstream = OWNED.format(name="postponed", at=at)
+    apply_file(cluster, "owned.toml", upstream + DEPENDANT)
+    upstream += f'start = "{(at + timedelta(hours=12)).isoformat()}"\n'
+    apply_file(cluster, "owned.toml", upstream + DEPENDANT)
+    return {"at": at.isoformat(), "upstream": upstream, "dependant": DEPENDANT}
+
+
+def leave_paused_payday(cluster):
+    """Pause a schedule whose payday of tomorrow has moved to today, in 90 minutes."""
+    at = datetime.now(zone_at_noon()) + timedelta(minutes=90)
+    definition = SHIFTED.format(name="paused-payday", at=at, holiday=at.date() + timedelta(days=1))
+    apply_file(cluster, "paused.toml", definition)
+    assert cluster.cli("disable", "demo/paused-payday").returncode == 0
+
+
+def leave_partly_done_run(cluster):
+    """Leave a run that was interrupted because of its background process, and is recorded as partly done."""
+    run_id = trigger(cluster, "leaves-a-process", "Quiesced")
+    with (
+        fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
+        patch("fencepost.client.application.operations.runs.check_resolution"),  # only `recover` offers this answer
+    ):
+        client.resolve(run_id, "partly", because="half of the files were uploaded")
+    return cluster.json("show", run_id)
+
+
+def apply_file(cluster, name, text):
+    (cluster.folder / name).write_text(text)
+    done = cluster.call("apply", "-f", name)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def store_refusal(cluster):
     """Return the arguments of a request for an unknown schedule, whose refusal is stored under its key."""
     words = ["backfill", "demo/absent", *LEAP_DAY, "--key", fencepost.new_key()]
@@ -554,6 +628,25 @@ def print_secrets(cluster):
     return {"client": client.stdout.strip(), "worker": worker.strip()}
 
 
+def leave_work(cluster, out):
+    """Leave the work that needs a running worker, and save what the release showed of it."""
+    write_json(out / "secrets.json", print_secrets(cluster))
+    write_json(out / "required.json", leave_required_work(cluster))
+    write_json(out / "refusal.json", store_refusal(cluster))
+    write_json(out / "declared.json", leave_declared_work(cluster))
+    write_json(out / "marks.json", leave_marks(cluster))
+    write_json(out / "retrying.json", leave_retrying_job(cluster))
+    write_json(out / "local-time.json", leave_local_time(cluster))
+    cluster.apply(WITH_ORIGIN)
+    write_json(out / "once.json", leave_held_periods(cluster))
+    write_json(out / "named.json", leave_named_periods(cluster))
+    write_json(out / "omitted.json", leave_omitted_day(cluster))
+    write_json(out / "partly.json", leave_partly_done_run(cluster))
+    leave_paused_payday(cluster)
+    write_json(out / "shifted.json", leave_shifted_paydays(cluster))
+    leave_served_period(cluster)
+
+
 def record_cluster(folder, out):
     """Save the data folders and a backup of three voters, and of a worker that was killed while its jobs and a pod ran."""
     cluster = Cluster(folder)
@@ -571,17 +664,7 @@ def record_cluster(folder, out):
         cluster.apply(CORRECTED.format(script="exit 5"))
         trigger(cluster, "corrected", "Failed")
         assert cluster.cli("credential", "add", "support", "--role", "inspector").returncode == 0
-        write_json(out / "secrets.json", print_secrets(cluster))
-        write_json(out / "required.json", leave_required_work(cluster))
-        write_json(out / "refusal.json", store_refusal(cluster))
-        write_json(out / "declared.json", leave_declared_work(cluster))
-        write_json(out / "marks.json", leave_marks(cluster))
-        write_json(out / "retrying.json", leave_retrying_job(cluster))
-        write_json(out / "local-time.json", leave_local_time(cluster))
-        cluster.apply(WITH_ORIGIN)
-        write_json(out / "once.json", leave_held_periods(cluster))
-        write_json(out / "shifted.json", leave_shifted_paydays(cluster))
-        leave_served_period(cluster)
+        leave_work(cluster, out)
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
             trigger(cluster, "fails", "Failed"),
@@ -599,6 +682,8 @@ def record_cluster(folder, out):
         assert cluster.cli("disable", "demo/held", "--hold").returncode == 0
         write_json(out / "runs.json", [cluster.json("show", run_id) for run_id in runs])
         write_json(out / "listings.json", {name: cluster.json(name) for name in ("jobs", "schedules", "credentials")})
+        write_json(out / "decisions.json", cluster.json("decisions"))
+        write_json(out / "outstanding.json", cluster.json("runs", "--outstanding"))
         assert cluster.cli("backup", "--into", str(folder / "backups")).returncode == 0
         cluster.kill("worker")
     release_jobs(folder)

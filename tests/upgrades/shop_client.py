@@ -253,6 +253,28 @@ def use_additions_of_0_11(config):
         assert (salaries.next.at, salaries.next.shifted_to) == ("2037-01-25T09:00:00Z", "2037-01-23T09:00:00Z")
 
 
+def use_additions_of_0_12(config):
+    """Use named periods, `backfill` and `decisions`, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        year = str(datetime.now(UTC).year)
+        for name, order in (("paid", 21), ("recorded", 22)):
+            fee = {"once": {"id": name, "per": "year"}, "args": {"order": order}}
+            client.put_schedule(f"shop/{name}", task="shop.charge", cron="59 23 31 12 *", **fee)
+        assert client.wait(client.trigger("shop/paid", period=year).run_id, WAIT_S).state == "Succeeded"
+        client.resolve_period("shop/recorded", "done", period=year, because="paid by cheque")
+        with pytest.raises(fencepost.Conflict):
+            client.trigger("shop/recorded", period=year)
+
+        client.put_schedule("shop/bonus", task="shop.charge", cron="0 0 29 2 *", args={"order": -23})
+        leap_day = datetime(2024, 2, 29, tzinfo=UTC)
+        client.backfill("shop/bonus", since=leap_day, until=leap_day)
+        (run,) = client.runs("shop/bonus")
+        assert client.wait(run.run_id, WAIT_S).state == "Failed"
+        assert [(each.run_id, each.cause) for each in client.decisions(schedule="shop/bonus")] == [
+            (run.run_id, "outstanding")
+        ]
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -278,6 +300,7 @@ if __name__ == "__main__":
         use_additions_of_0_9,
         use_additions_of_0_10,
         use_additions_of_0_11,
+        use_additions_of_0_12,
     )
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

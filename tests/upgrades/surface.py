@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
+from datetime import UTC, datetime
 from pathlib import Path
 
 import yaml
@@ -134,6 +135,14 @@ VERSION_11_COMMANDS = (
     *("show ops/once --json", "show $holder --json", "why ops/once --json", "runs --schedule ops/once --json"),
     *("trigger ops/once", "trigger ops/once --force --because test --wait"),
     *("show ops/salaries --json", "next ops/salaries --after 2037-01-01 -n 2 --explain --json"),
+)
+VERSION_12_COMMANDS = (
+    "decisions --schedule ops/refund --json",
+    *("trigger ops/named --period $year --wait", "trigger ops/named --period $year", "trigger ops/named --period 2999"),
+    *("resolve ops/recorded --period $year --done --because paid", "trigger ops/recorded"),
+    "resolve ops/recorded --period $year --undo --because unpaid",
+    *("apply -f owned/jobs.toml", "apply -f reduced/jobs.toml", "apply -f reduced/jobs.toml --prune --yes"),
+    *("apply -f twin.toml", "apply -f twin.toml --force", "show ops/kept --json"),
 )
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced --may-have-run",
@@ -284,6 +293,25 @@ def observed(build, folder):
             cluster.cli("trigger", "ops/once")
             names["holder"] = cluster.wait_state("once", "Succeeded")
             yield from _commands(cluster, VERSION_11_COMMANDS, expand)
+
+            names["year"] = str(datetime.now(UTC).year)
+            _prepare_version_12(cluster)
+            yield from _commands(cluster, VERSION_12_COMMANDS, expand)
+
+
+def _prepare_version_12(cluster):
+    for name in ("named", "recorded"):
+        once = f'once = {{ id = "{name}", per = "year" }}'
+        cluster.define(schedule(name, f'["echo", "{name}"]', more=once, when='cron = "59 23 31 12 *"'))
+    kept, dropped = (schedule(name, f'["echo", "{name}"]') for name in ("kept", "dropped"))
+    files = {
+        "owned/jobs.toml": kept + dropped,
+        "reduced/jobs.toml": kept,
+        "twin.toml": schedule("twin", '["echo", "kept"]'),
+    }
+    for name, text in files.items():
+        (cluster.folder / name).parent.mkdir(exist_ok=True)
+        (cluster.folder / name).write_text(text)
 
 
 def _commands(cluster, lines, expand):

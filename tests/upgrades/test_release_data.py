@@ -22,13 +22,17 @@ JOB_FIELDS = ("state", "reason", "run_id", "at", "submitted_at", "ended_at")
 ATTEMPT_FIELDS = ("state", "reason", "worker", "incarnation", "exit_code", "tail", "started_at", "ended_at")
 
 
+def saved_json(release, name):
+    return json.loads((fixtures_of(release) / f"{name}.json").read_text())
+
+
 def saved_cluster(folder, release, monkeypatch):
     """Return a stopped cluster with the release's data folders, and its runs as the release showed them."""
     cluster = Cluster(folder).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     shutil.rmtree(cluster.dir / "data")
     unpack(release, "folders.tar.xz", cluster.dir / "data")
     adopt_cluster_id(cluster)
-    runs = json.loads((fixtures_of(release) / "runs.json").read_text())
+    runs = saved_json(release, "runs")
     saved_at = max(datetime.fromisoformat(run["created_at"]) for run in runs)
     shift_clock(cluster, monkeypatch, saved_at + timedelta(hours=2))
     return cluster, {run["schedule"]: run for run in runs}
@@ -66,7 +70,7 @@ def assert_still_frozen(cluster):
 
 
 def assert_listed_as_before(cluster, release, listing, key, name, fields):
-    listed = json.loads((fixtures_of(release) / "listings.json").read_text())
+    listed = saved_json(release, "listings")
     then, now = (next(row for row in rows if row[key] == name) for rows in (listed[listing], cluster.json(listing)))
     fields = fields or then
     assert {field: now[field] for field in fields} == {field: then[field] for field in fields}
@@ -138,7 +142,7 @@ def assert_requested_retries_run(cluster, release):
 
 
 def marked_reruns(release):
-    return json.loads((fixtures_of(release) / "marks.json").read_text())
+    return saved_json(release, "marks")
 
 
 def assert_outdated(cluster, rerun):
@@ -156,7 +160,7 @@ def assert_version_9_features_kept(cluster, release):
     assert_outdated(cluster, reruns["unused-mark"])
     assert (cluster.folder / "marked").read_text() == "unused-mark\n"
 
-    saved = json.loads((fixtures_of(release) / "retrying.json").read_text())
+    saved = saved_json(release, "retrying")
     (then,) = (each for each in saved if each["task"] == "shop.sync")
     (now,) = (each for each in cluster.json("status")["retrying"] if each["task"] == "shop.sync")
     assert now.items() >= then.items()
@@ -164,7 +168,7 @@ def assert_version_9_features_kept(cluster, release):
 
 def assert_periods_still_held(cluster, release):
     """The release paid today by hand, so another trigger is refused."""
-    runs = json.loads((fixtures_of(release) / "once.json").read_text())
+    runs = saved_json(release, "once")
     for name in ("paid-early", "forced"):
         refused = cluster.cli("trigger", f"demo/{name}")
         assert (refused.returncode, runs[name]["run_id"] in refused.stderr) == (1, True), refused.stderr
@@ -179,7 +183,7 @@ def assert_replaced_occurrences_skipped(cluster):
 
 def assert_only_the_coming_payday_paid(cluster, release):
     """The release moved two of tomorrow's paydays to today, and paid the first."""
-    saved = json.loads((fixtures_of(release) / "shifted.json").read_text())
+    saved = saved_json(release, "shifted")
     assert summary(cluster.json("show", saved["paid"]["run_id"])) == summary(saved["paid"])
     cluster.runs("--schedule", "demo/coming-payday", "--state", "Succeeded")
     name, *times = (cluster.folder / "shifted").read_text().split()
@@ -187,14 +191,49 @@ def assert_only_the_coming_payday_paid(cluster, release):
     assert (name, [datetime.fromisoformat(each) for each in times]) == ("coming-payday", expected)
 
 
+def assert_version_12_features_kept(cluster, release):
+    """Check the work that awaits a decision, the periods that were paid by name, and what a file owns."""
+    then = {each["run_id"] for each in saved_json(release, "outstanding") if each["state"] != "Pending"}
+    assert set() < then <= {each["run_id"] for each in cluster.json("runs", "--outstanding")}
+    partly = saved_json(release, "partly")
+    assert summary(cluster.json("show", partly["run_id"])) == summary(partly)
+    (decision,) = cluster.json("decisions", "--schedule", "demo/leaves-a-process")
+    assert "partly_done" in json.dumps(decision["advice"])
+
+    named = saved_json(release, "named")
+    for name, evidence in (("named", named["run"]["run_id"]), ("recorded", named["day"])):
+        refused = cluster.cli("trigger", f"demo/{name}", "--period", named["day"])
+        assert (refused.returncode, evidence in refused.stderr) == (1, True), refused.stderr
+
+    path = cluster.folder / "owned.toml"
+    path.write_text(saved_json(release, "omitted")["upstream"])
+    refused = cluster.cli("apply", "-f", str(path))
+    assert (refused.returncode, "demo/after-postponed" in refused.stderr) == (1, True), refused.stderr
+
+
+def assert_omitted_day_outstanding(cluster, release):
+    """The release postponed a chain past a time that has now come."""
+    (skip,) = cluster.runs("--schedule", "demo/postponed", "--outstanding")
+    at = datetime.fromisoformat(saved_json(release, "omitted")["at"])
+    assert (skip["reason"], datetime.fromisoformat(skip["scheduled_for"])) == ("period_omitted", at)
+    assert len(cluster.runs("--schedule", "demo/after-postponed", "--outstanding")) == 1
+    assert not (cluster.folder / "owned").exists()
+
+
+def assert_paused_payday_not_lost(cluster):
+    """The release paused it before its shifted time, which has now passed. Its scheduled time is tomorrow."""
+    assert cluster.cli("enable", "demo/paused-payday").returncode == 0
+    assert [each["reason"] for each in cluster.runs("--schedule", "demo/paused-payday")] == ["partly_paused"]
+
+
 def assert_version_10_features_kept(cluster, release):
     """Check an origin, the report of killed processes, and the local times from before an edit of the time zone."""
     assert cluster.json("next", "demo/payroll")[0]["at"] == "2037-01-09T09:00:00Z"
     if CLUSTER_VERSIONS[release] < 12:  # later workers report such a command as interrupted
-        killed = json.loads((fixtures_of(release) / "killed-processes.json").read_text())
+        killed = saved_json(release, "killed-processes")
         assert cluster.json("status")["killed_processes"] == killed != []
 
-    run_id = json.loads((fixtures_of(release) / "local-time.json").read_text())["run_id"]
+    run_id = saved_json(release, "local-time")["run_id"]
     assert cluster.cli("rerun", run_id, "--force", "--despite-evidence", "the only worker is new").returncode == 0
     wait_for("the rerun", lambda: [each["exit_code"] for each in cluster.json("show", run_id)["attempts"]] == [1, 1])
     assert cluster.json("show", run_id)["attempts"][-1]["tail"].strip() == "2024-02-29T00:30:00+01:00"
@@ -210,7 +249,7 @@ def assert_served_period_not_paid_again(cluster):
 
 
 def declared_runs(release):
-    return json.loads((fixtures_of(release) / "declared.json").read_text())
+    return saved_json(release, "declared")
 
 
 def assert_version_8_features_kept(cluster, release):
@@ -228,26 +267,33 @@ def assert_version_7_features_kept(cluster, release, saved):
     (attempt,) = cluster.json("show", saved["loses-its-keeper"]["run_id"])["attempts"]
     assert attempt["worker_pod"] == {"namespace": "apps", "name": "shop-1", "uid": "uid-1", "container": "worker"}
 
-    required = json.loads((fixtures_of(release) / "required.json").read_text())
+    required = saved_json(release, "required")
     outstanding = [run["run_id"] for run in required["outstanding"]]
-    assert [run["run_id"] for run in cluster.json("runs", "--outstanding")] == outstanding != []
+    is_exact = CLUSTER_VERSIONS[release] < 12  # from then on, the other failures are required by default
+
+    def still_outstanding():
+        return [
+            run["run_id"] for run in cluster.json("runs", "--outstanding") if is_exact or run["run_id"] in outstanding
+        ]
+
+    assert still_outstanding() == outstanding != []
     for run in required["resolved"]:
         assert cluster.json("show", run["run_id"])["resolution"] == run["resolution"]
     listed = [(run["run_id"], run.get("resolution")) for run in cluster.runs("--schedule", "demo/payout")]
     assert listed == [(run["run_id"], run.get("resolution")) for run in required["payouts"]]
     for run_id in outstanding:
         assert cluster.cli("resolve", run_id, "--not-needed", "--because", "withdrawn").returncode == 0
-    assert cluster.json("runs", "--outstanding") == []
+    assert still_outstanding() == []
 
     cluster.apply('[[schedule]]\nnamespace = "demo"\nname = "absent"\ncron = "0 0 29 2 *"\ncommand.argv = ["true"]')
-    repeated = cluster.cli(*json.loads((fixtures_of(release) / "refusal.json").read_text()))
+    repeated = cluster.cli(*saved_json(release, "refusal"))
     assert (repeated.returncode, "no such schedule" in repeated.stderr) == (1, True), repeated.stderr
 
 
 def assert_version_5_features_kept(cluster, release):
     """Check the inspector and the printed secrets, and roll back the rename of a paused schedule."""
     assert_listed_as_before(cluster, release, "credentials", "name", "support", ("role",))
-    secrets = json.loads((fixtures_of(release) / "secrets.json").read_text())
+    secrets = saved_json(release, "secrets")
     assert WorkerSecret.decode(secrets["worker"], "the fixture").cluster_id == cluster.json("status")["cluster_id"]
     token = ClientSecret.decode(secrets["client"], "the fixture").token
     with Client([f"http://127.0.0.1:{cluster.base + 200 + n}" for n in (1, 2, 3)], token) as client:
@@ -315,6 +361,9 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
         wait_for_upgrade(cluster)
         assert_history_kept_and_work_resumes(cluster, saved)
         assert_keepers_result_arrives(cluster, saved)
+        if CLUSTER_VERSIONS[release] >= 12:  # first, because the other checks settle outstanding work
+            assert_version_12_features_kept(cluster, release)
+            assert_omitted_day_outstanding(cluster, release)
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
             pod = saved["pod"]  # it was Pending, and its catch-up window closed an hour after the freeze
@@ -348,6 +397,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, monkeypatch, releas
             assert_periods_still_held(cluster, release)
             assert_replaced_occurrences_skipped(cluster)
             assert_only_the_coming_payday_paid(cluster, release)
+        if CLUSTER_VERSIONS[release] >= 12:
+            assert_paused_payday_not_lost(cluster)
 
 
 @pytest.mark.parametrize("release", CLUSTER_VERSIONS)
@@ -372,6 +423,8 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, monkeypatch, release):
         assert cluster.json("status")["generation"] == 2
         pending = cluster.json("show", saved["pending"]["run_id"])
         assert (pending["state"], pending["reason"]) == ("Unknown", "restored")
+        if CLUSTER_VERSIONS[release] >= 12:
+            assert_version_12_features_kept(cluster, release)
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 3:

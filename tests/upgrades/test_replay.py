@@ -43,6 +43,7 @@ PINNED = {
     "versions/9": "84240590f249615b558f6d7b78fb61ad83346c8adffe5e1a1c7cdb223131f4d2",
     "versions/10": "882810b549cf3325a4fa245d834d2c0c7e705862d938dae49fc4711860ab952f",
     "versions/11": "f925fe36f225c14715634495d40d04b892737d5c556ab5921936965b1eff70ee",
+    "versions/12": "2f04adae466a603ab387d4f2069aae2e3941a8619cb8d9eb1e4f0535f1928c09",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
