@@ -211,8 +211,7 @@ def test_the_previous_release_knows_every_alert_that_a_held_cluster_can_store():
     """Its owner looks up the name of each open alert."""
     known = run_python(release_build(), "-c", "from fencepost.conditions import TYPES; print(*TYPES)").stdout.split()
     paged = {name for name, each in TYPES.items() if each.notify_after_s is not None}
-    gated = {"never_applied", "definitions_refused"}
-    assert paged - set(known) == gated, "gate a new page on the cluster version, and list it here"
+    assert paged - set(known) == set(), "gate a new page on the cluster version, and list it here"
 
 
 @pytest.mark.parametrize("cluster", [1], indirect=True)

@@ -1,4 +1,4 @@
-"""A copy of `examples/billing` from the previous release keeps passing its own tests and its guide's walkthrough."""
+"""A copy of `examples/billing` from the previous release keeps passing its own tests and its walkthrough."""
 
 import json
 import re
@@ -12,13 +12,6 @@ from tests.upgrades.shipped import BUILDS, Shipped, Terminal, build_named
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
-TEST_COUNT = 72
-REUSE_A_REMOVED_JOBS_ID = [
-    "BankTests.test_a_payment_by_hand_is_not_repeated_if_no_sweep_saw_the_decision",
-    "BankTests.test_repeated_requests_pay_once_even_after_retention",
-]
-"""These submissions are now refused with `job_id_used`. The changelog has the step."""
-
 
 @pytest.fixture(params=BUILDS)
 def terminal(request, tmp_path):
@@ -26,16 +19,14 @@ def terminal(request, tmp_path):
     return Terminal(tmp_path / "project", build_named(request.param))
 
 
-def test_its_own_tests_pass_except_for_intended_breaks(terminal, request):
+def test_its_own_tests_pass(terminal):
     done = terminal.call("python -W error manage.py test", timeout_s=5 * HANG_S)
-    assert f"Ran {TEST_COUNT} tests" in done.stderr
-    broken = re.findall(r"(?m)^(?:ERROR|FAIL): \w+ \(billing\.tests\.(\S+)\)", done.stderr)
-    is_current = request.node.callspec.params["terminal"] == "current"
-    assert sorted(broken) == (REUSE_A_REMOVED_JOBS_ID if is_current else []), done.stderr
+    assert done.returncode == 0, done.stderr
+    assert re.search(r"Ran [1-9]\d+ tests", done.stderr)
 
 
 def test_the_walkthrough_pays_each_customer_once(terminal):
-    guide, port = Shipped("docs/jobs/billing.md"), free_base_port(2) + 1
+    guide, port = Shipped("examples/billing/README.md"), free_base_port(2) + 1
 
     def run(words, day="", mark=""):
         (line,) = (each for each in guide.commands if words in each)

@@ -149,19 +149,31 @@ def test_business_days(tmp_path, build):
     assert "1 passed" in Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").run("pytest -W error")
 
 
+FAILS = """
+import fencepost
+
+@fencepost.task("billing.charge")
+def charge(order: int):
+    raise ConnectionError
+
+client = fencepost.testing.Client()
+"""
+
+
+def test_that_a_failure_pages(tmp_path, build):
+    (example,) = Shipped("docs/jobs/test-an-application.md").python
+    write(tmp_path / "pages.py", f"{FAILS}{example}print(len(client.webhooks))")
+    assert Terminal(tmp_path, build).run("python pages.py") == "1\n"
+
+
 @pytest.mark.timeout(600)
 def test_the_transactional_outbox(tmp_path, build):
-    """The guide quotes a project that has its own tests."""
+    """The guide links to a project that has its own tests."""
     assert "examples/subscriptions" in Shipped("docs/jobs/transactional-outbox.md").text
     export_source(f"{COMMITS[PREVIOUS]}:examples/subscriptions", tmp_path / "project")
     terminal = Terminal(tmp_path / "project", build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     del terminal.env["SSL_CERT_FILE"]  # httpx rejects the empty file that the other tests use
-    # This submission is now refused with `job_id_used`. The changelog has the step.
-    reuses_an_id = (
-        ["test_a_resolution_that_expired_before_any_sweep_is_not_overruled[no-keys]"] if build == ROOT else []
-    )
-    printed = terminal.run("pytest -q -W error", exit_code=len(reuses_an_id), timeout_s=5 * HANG_S)
-    assert re.findall(r"(?m)^(?:FAILED|ERROR) \S+::(\S+)", printed) == reuses_an_id
+    printed = terminal.run("pytest -q -W error", timeout_s=5 * HANG_S)
     assert re.search(r"\b[1-9]\d* passed in ", printed)
 
 
@@ -196,24 +208,24 @@ fencepost.schedule("billing/yearly", fencepost.call(report), every="365d")
 @pytest.mark.usefixtures("with_secrets")
 def test_scheduling_from_python(cluster, terminal):
     page = Shipped("docs/jobs/schedule-from-python.md")
-    write(terminal.folder / "billing.py", BILLING)
     fails = 'client.submit("billing.charge", namespace="shop", id="Order-1", args={"order": 1}).wait(60)\n'
     waits = "print([client.job(each.id, namespace='shop').wait(60).state for each in failed])\n"
-    submit, postpone, manage = page.python
-    program = ("import fencepost\nfrom datetime import timedelta\n", submit, fails, postpone, waits, manage)
+    submit, postpone, decide, manage = page.python
+    program = ("import fencepost\nfrom datetime import timedelta\n", submit, fails, postpone, waits, decide, manage)
     write(terminal.folder / "program.py", "".join(program))
     retired = 'import fencepost\nfencepost.schedule("billing/retired", "billing.retired", every="30d")'
-    write(terminal.folder / "earlier.py", retired)
+    write(terminal.folder / "billing.py", retired)
     validate, preview, deploy = page.commands
-    terminal.run(deploy.replace("--tasks billing", "--tasks earlier"))
+    terminal.run(deploy)
+    (terminal.folder / "billing.py").write_text(BILLING)
     with terminal.background("fencepost worker --config worker.toml --tasks billing", stop=signal.SIGTERM):
-        # From cluster version 12, the bulk rerun leaves a charge that declares nothing and may have had an effect.
-        is_rerun = cluster.json("status")["cluster_version"] < 12
-        assert terminal.run("python program.py") == f"['{'Succeeded' if is_rerun else 'Failed'}']\nSucceeded\n"
+        # The bulk rerun leaves the charge, which declares nothing and may have had an effect.
+        rerun, decision, triggered = terminal.run("python program.py").splitlines()
+        assert (rerun, "Order-1" in decision, triggered) == ("['Failed']", True, "Succeeded")
         terminal.run(validate)
         assert "billing/retired" in terminal.run(preview, exit_code=10)
         terminal.run(deploy)
-    assert effects(terminal)[: 2 + is_rerun] == ["charge 1"] * (1 + is_rerun) + ["report"]
+    assert effects(terminal)[:2] == ["charge 1", "report"]
     assert cluster.json("job", "show", f"shop/{job_id_in(submit)}")["state"] == "Scheduled"
     assert {(each["namespace"], each["name"], each["enabled"]) for each in cluster.json("schedules")} == {
         ("billing", "yearly", True),

@@ -123,9 +123,9 @@ def mail():
 """
 
 
-def test_bulk_reruns_and_resolutions(build, cluster, terminal):
-    preview, rerun, cancel, *_ = Shipped("docs/incidents/rerun-and-cancel-in-bulk.md").commands
-    *_, resolve, preview_backfill, backfill = Shipped("docs/jobs/run-work-again.md").commands[:6]
+def test_bulk_reruns_and_resolutions(cluster, terminal):
+    commands = Shipped("docs/jobs/run-work-again.md").commands
+    (resolve, preview_backfill, backfill), (preview, rerun, cancel) = commands[3:6], commands[8:11]
     write(terminal.folder / "shop.py", SHOP)
     with (
         terminal.background("fencepost worker --config worker.toml --tasks shop", stop=signal.SIGTERM),
@@ -136,9 +136,8 @@ def test_bulk_reruns_and_resolutions(build, cluster, terminal):
         write(terminal.folder / "bank", "")
         for line in (preview, rerun, resolve.replace("accb96c4", mail.status().run_id)):
             terminal.run(line)
-        if build == ROOT:  # the changelog's step for a bulk rerun of undeclared work
-            assert charge.status().state == "Failed"
-            terminal.run(f"{rerun} --may-have-run")
+        assert charge.status().state == "Failed"  # it declares nothing, and may have had an effect
+        terminal.run(f"{rerun} --may-have-run")
         assert charge.wait(60).state == "Succeeded"
         assert mail.status().resolution.outcome == "done"
     assert (terminal.folder / "bank").read_text() == "charged"
