@@ -14,6 +14,7 @@ import pytest
 
 from fencepost import Client
 from fencepost.runner.checkpoint.ops import VERSION
+from tests.support.debian_python import DEBIAN_PYTHON, OnDebiansPython
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, events, running_cluster, wait_for
 from tests.support.pseudo_terminal import Terminal
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
@@ -197,6 +198,12 @@ class MixedCluster(Cluster):
         return times
 
 
+class MixedPythonsCluster(OnDebiansPython, MixedCluster):
+    def on_debians_python(self):
+        """Return the names of the processes that run on it."""
+        return {name for name, each in self.processes.items() if DEBIAN_PYTHON.samefile(f"/proc/{each.pid}/exe")}
+
+
 @contextmanager
 def submitting_jobs(cluster):
     """Submit jobs with the old release's Python client; afterwards, check that each ran exactly once."""
@@ -213,13 +220,13 @@ def submitting_jobs(cluster):
 
 
 @contextmanager
-def under_load(folder):
+def under_load(folder, cluster_type=MixedCluster):
     """Run the previous release with a command, a task, a webhook and jobs each second; afterwards, account for them all."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server, ExitStack() as cleanup:
         server.requests = []
         Thread(target=server.serve_forever).start()
         cleanup.callback(server.shutdown)
-        cluster = MixedCluster(folder, server.requests)
+        cluster = cluster_type(folder, server.requests)
         cleanup.callback(cluster.stop)
         cleanup.callback(lambda: [path.unlink() for path in folder.glob("*.running")])
         for name in (*cluster.voters, "worker"):
@@ -287,11 +294,14 @@ def test_rolling_upgrade_with_the_worker_first(tmp_path):
 
 
 @pytest.mark.gate
-def test_rolling_upgrade_with_the_voters_first(tmp_path):
-    with under_load(tmp_path) as cluster:
+def test_rolling_upgrade_from_debians_python_with_the_voters_first(tmp_path):
+    """Each process changes its interpreter, SQLite and libraries with the release, as under the Debian package."""
+    with under_load(tmp_path, MixedPythonsCluster) as cluster:
+        assert cluster.on_debians_python() == {*cluster.voters, "worker"}
         cluster.run_beside(ROOT)
         upgrade_voters(cluster)
         cluster.restart("worker", ROOT)
+        assert cluster.on_debians_python() == set()
         cluster.restart("worker", cluster.old)
 
 
@@ -329,6 +339,7 @@ CHARGES = {
     "use_additions_of_0_9": ["-18", "-18"],
     "use_additions_of_0_10": ["-19"],
     "use_additions_of_0_11": ["20", "20"],
+    "use_additions_of_0_12": ["21", "-23"],
 }
 """The orders that each program of `shop_client.py` charges."""
 FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES

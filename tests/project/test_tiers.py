@@ -16,7 +16,7 @@ from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, read_slow_functio
 
 ROOT = Path(__file__).parents[2]
 UPGRADES = (
-    "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_voters_first",
+    "tests/processes/test_upgrade.py::test_rolling_upgrade_from_debians_python_with_the_voters_first",
     "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first",
     "tests/processes/test_upgrade_from_older_releases.py::test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new[0.10.0-None]",
     "tests/processes/test_upgrade.py::test_rollback_before_the_last_voter",
@@ -32,8 +32,8 @@ PROMISES = (
     *UPGRADES,
     "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
     *(f"tests/upgrades/test_release_data.py::{test}[{release}]" for test in DATA for release in CLUSTER_VERSIONS),
-    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-killed-two voters]",
-    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.11.0-held-two voters]",
+    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.12.0-killed-two voters]",
+    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.12.0-held-two voters]",
     "tests/upgrades/test_busy_clusters.py::test_a_cluster_of_the_real_build_continues[0.1.0-kill-two voters]",
     "tests/processes/recovery/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
 )

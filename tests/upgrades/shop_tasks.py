@@ -1,4 +1,4 @@
-"""Tasks that the workers of every release can run. Tests copy this file to `shop.py`."""
+"""Tasks that the workers of every release can run, also on Python 3.11. Tests copy this file to `shop.py`."""
 
 import time
 from pathlib import Path

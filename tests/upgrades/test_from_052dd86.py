@@ -1,27 +1,26 @@
 """The procedure of docs/operate/upgrade-from-0.0.1.md, with the real build from git history."""
 
-import os
 import shutil
 from datetime import datetime
 
 import pytest
 
+from tests.support.debian_python import OnDebiansPython
 from tests.support.processes import HANG_S, events, fresh_key, wait_for
 from tests.support.releases import release_build
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 
-pytestmark = [
-    pytest.mark.host,
-    pytest.mark.processes,
-    pytest.mark.timeout(300),
-    pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="0.0.1 needs a Python with pidfds, such as Debian's"),
-]
+pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]
 
 SCHEDULES = (
     schedule("tick", '["sh", "-c", "echo $FENCEPOST_SCHEDULED_FOR >> ticks"]', 'overlap = "queue_all"', 'every = "1s"')
     + schedule("lost", HANG)
     + schedule("waiting")
 )
+
+
+class FirstCluster(OnDebiansPython, OldCluster):
+    """The worker of 0.0.1 needs `os.pidfd_open` and `os.memfd_create`, which conda-forge's Python lacks."""
 
 
 def stop(cluster, *names):
@@ -34,7 +33,7 @@ def stop(cluster, *names):
 
 def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
     old = release_build("0.0.1")
-    with OldCluster(tmp_path, old).running() as cluster:
+    with FirstCluster(tmp_path, old).running() as cluster:
         data = cluster.dir / "data"
         cluster.define(schedule("lost", HANG))
         (lost,) = cluster.lose("lost", survivors=["lost"])
