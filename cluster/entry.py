@@ -51,7 +51,7 @@ def is_change(content: bytes) -> bool:
     """Whether the bytes decode as a disk assignment."""
     try:
         decode_change(content)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return False
     return True
 

@@ -178,7 +178,7 @@ class AppliedBy(NamedTuple):
     set_name: str | None
 
     @classmethod
-    def implicit(cls, kind: Source, name: str) -> "AppliedBy":
+    def implicit(cls, kind: Source, name: str) -> AppliedBy:
         """Return the source of a file or module. Its name is quoted, because `former_names` has spaces and colons."""
         return cls(kind, _IMPLICIT + quote(name, safe=""))
 
@@ -194,7 +194,7 @@ class AppliedBy(NamedTuple):
         return self.set_name if self.implicit_name is None else None
 
     @property
-    def lineage(self) -> "AppliedBy":
+    def lineage(self) -> AppliedBy:
         """The source without the name of a file or module. A rollback may come from one that had another name."""
         return AppliedBy(self.kind, self.named_set)
 
@@ -466,7 +466,7 @@ class ServedPeriod(Struct, frozen=True):
     def covers(self, at_ms: int) -> bool:
         return self.from_ms <= at_ms < self.until_ms
 
-    def guards(self, spec: "ScheduleSpec") -> bool:
+    def guards(self, spec: ScheduleSpec) -> bool:
         """Return whether a schedule with these times skips the occurrences that are one too many."""
         return spec.idempotent is False or (self.guards_undeclared is True and spec.is_undeclared)
 
@@ -512,7 +512,7 @@ def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) ->
     Args:
         exact: compare targets as encoded. Their arguments are untyped, and in Python `1 == 1.0 == True`.
     """
-    differs = list(map(ne, astuple(old), astuple(new)))
+    differs = list(map(ne, astuple(old), astuple(new), strict=False))
     if exact and not differs[_TARGET]:
         differs[_TARGET] = target_bytes(new.target) != target_bytes(old.target)
     keys = compress(new.__struct_fields__, differs)

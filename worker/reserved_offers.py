@@ -28,7 +28,7 @@ class OfferedInvocation(Invocation):
     _is_offered = True
 
     def __init__(
-        self, claim: Claim, context: InvocationContext, on_granted: Callable[["OfferedInvocation"], None]
+        self, claim: Claim, context: InvocationContext, on_granted: Callable[[OfferedInvocation], None]
     ) -> None:
         super().__init__(claim, context)
         self._on_granted = on_granted

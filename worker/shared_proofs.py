@@ -65,5 +65,5 @@ class SharedProofs:
 def _read(folder: Path) -> _Published:
     try:
         return msgspec.json.decode((folder / _FILE).read_bytes(), type=_Published)
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return _Published()

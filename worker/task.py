@@ -26,7 +26,6 @@ from fencepost.worker.task_registrations import module_frame, record_registratio
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
-L = TypeVar("L", bound=Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]])
 F = TypeVar("F", bound=Callable[..., object])
 StopReason = Literal["cancellation", "timeout", "shutdown"]
 
@@ -256,8 +255,6 @@ def unresolved_retry_on(run: Run) -> list[str]:
 
 Function = Callable[..., object]
 Hook = Callable[[Run], Any]
-H = TypeVar("H", bound=Hook)
-S = TypeVar("S", bound=Callable[[], object])
 
 CURRENT_TRACKER: Final[ContextVar[Any]] = ContextVar("fencepost_tracker", default=None)
 """The `engine.tracked_work.tracking.Tracker` of the in-process attempt that the running code belongs to, or None."""
@@ -367,7 +364,7 @@ def current_run() -> Run:
     return run
 
 
-def around_task(hook: H) -> H:
+def around_task[H: Hook](hook: H) -> H:
     """Register a hook that wraps every task. Hooks nest in registration order, the first outermost.
 
     `hook(run)` returns a context manager, which is entered in the task's own thread or asyncio task. An `async def`
@@ -383,7 +380,7 @@ def around_task(hook: H) -> H:
     return hook
 
 
-def process_setup(setup: S) -> S:
+def process_setup[S: Callable[[], object]](setup: S) -> S:
     """Register a module-level function that each isolated process calls before it imports the task's module.
 
     Raises:
@@ -395,7 +392,7 @@ def process_setup(setup: S) -> S:
     return setup
 
 
-def lifespan(function: L) -> L:
+def lifespan[L: Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]]](function: L) -> L:
     """Register a function without parameters that returns a context manager, plain or async, for shared resources.
 
     A worker enters it once before it takes work, and leaves it after its last task. So does the process of an isolated

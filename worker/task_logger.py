@@ -6,7 +6,7 @@ if TYPE_CHECKING:
     import logging
 
 
-def task_logger() -> "logging.Logger":
+def task_logger() -> logging.Logger:
     """Return the logger `fencepost.tasks`, enabled: by default, `dictConfig` disables every logger that exists already."""
     import logging  # noqa: PLC0415 - defining a task must not load it
 

@@ -54,7 +54,7 @@ _SETTLED_CHECK_S: Final = 0.5
 class Siblings(ProofSource, Protocol):
     """Reports for the other instances on a worker's volume that have exited."""
 
-    async def run(self, worker: "Worker") -> None:
+    async def run(self, worker: Worker) -> None:
         """Call `run_adopted` for their ledgers, and return once `worker` is draining and those calls have returned."""
         ...
 
@@ -68,7 +68,7 @@ class Worker:
     """
 
     _group: asyncio.TaskGroup | None = None  # set by `run`
-    _adopted_by: "Worker | None" = None  # set by `run_adopted`
+    _adopted_by: Worker | None = None  # set by `run_adopted`
     _stopping = Stopping.PROCESS  # set by `drain`
     _signal_age_s = 0.0
     _reserving = 0  # claims that will take a slot once their reservations are durable
@@ -235,7 +235,7 @@ class Worker:
             await self._ledger.sync()
         await self._poller.run()
 
-    async def run_adopted(self, adopter: "Worker") -> None:
+    async def run_adopted(self, adopter: Worker) -> None:
         """Like `run`, for the ledger of an exited instance: launch nothing, and return once all is reported.
 
         Its running work takes slots of `adopter`, the worker of this process, and shares that worker's shutdown.
@@ -258,7 +258,7 @@ class Worker:
             if not self._live:
                 self.drain()
 
-    async def forward_drain(self, adopted: "Worker") -> None:
+    async def forward_drain(self, adopted: Worker) -> None:
         """Wait until this worker drains, then drain the worker of an adopted ledger in the same way."""
         await self.wait_draining()
         adopted.drain(self._stopping, elapsed_s=self._signal_age_s, hands_over=self._hands_over)

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from bench.support.delays import DIRECT_OFFSET, Delays
 from bench.support.processes import ENVIRON, Failed, Processes, free_base_port
@@ -15,8 +15,6 @@ SETTINGS: Final = {"listen_addresses": "", "shared_buffers": "1GB", "max_wal_siz
 """Sized as PostgreSQL's documentation advises. Other settings, including synchronous commit, are defaults."""
 USER: Final = "postgres"
 DEFAULT_PORT: Final = 5432
-
-Server = TypeVar("Server", bound="Postgres")
 
 
 def find_bin_directory() -> Path | None:
@@ -132,7 +130,7 @@ class ReplicatedPostgres(Postgres):
 
 
 @contextmanager
-def running(folder: Path, kind: type[Server]) -> Iterator[Server]:
+def running[Server: "Postgres"](folder: Path, kind: type[Server]) -> Iterator[Server]:
     """Create a database, sync the file systems, start the server and always stop it on exit."""
     folder.mkdir()
     database = kind(folder)

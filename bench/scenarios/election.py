@@ -81,7 +81,7 @@ async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
         try:
             async with asyncio.timeout(ATTEMPT_S):
                 response = await wire.send(port, cluster.change())
-        except (OSError, wire.Truncated):  # includes TimeoutError
+        except OSError, wire.Truncated:  # includes TimeoutError
             return
         if accepted.done():
             return

@@ -47,7 +47,7 @@ class CheckpointDriver:
     db: sqlite3.Connection
     machine: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER))
     now_ms: int = START_MS
-    keys: "count[int]" = field(default_factory=lambda: count(1))
+    keys: count[int] = field(default_factory=lambda: count(1))
 
     def acquire_ownership(self) -> None:
         """Create the tables and acquire ownership."""

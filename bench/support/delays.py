@@ -7,15 +7,13 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import Final, NamedTuple, Self
 
 from bench.support.processes import Failed
 
 DIRECT_OFFSET: Final = 10
 """A proxied server listens this far above its advertised port, which the proxy holds."""
 _NS_PER_MS: Final = 1_000_000
-
-Control = TypeVar("Control", bound=ctypes.Structure)
 
 
 class Condition(NamedTuple):
@@ -119,7 +117,7 @@ def _compile(name: str, folder: Path, *flags: str) -> Path:
     return output
 
 
-def _map_control_file(path: Path, layout: type[Control]) -> Control:
+def _map_control_file[Control: ctypes.Structure](path: Path, layout: type[Control]) -> Control:
     path.write_bytes(bytes(ctypes.sizeof(layout)))
     path.chmod(0o666)  # PostgreSQL runs as its own user
     with path.open("r+b") as file:

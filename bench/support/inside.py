@@ -56,5 +56,5 @@ async def _propose_creations(node: Node, command: bytes, size: int) -> bool:
     """Propose a command and return whether all its `size` cells are known to have been created."""
     try:
         return (await node.propose(command)).result == b"\x01" * size
-    except (NotApplied, OutcomeUnknown):
+    except NotApplied, OutcomeUnknown:
         return False

@@ -74,7 +74,7 @@ class Reading(msgspec.Struct, frozen=True):
     done: int
     cpu_s: Mapping[str, float]
 
-    def until(self, later: "Reading") -> Steady:
+    def until(self, later: Reading) -> Steady:
         """Return the throughput and CPU cost between two samples. The cost is infinite if no job finished."""
         done = later.done - self.done
         cpu_ms = {name: 1000 * (used - self.cpu_s[name]) for name, used in later.cpu_s.items()}

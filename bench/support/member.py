@@ -49,7 +49,7 @@ def request_json(port: int, raw: bytes) -> Any:  # noqa: ANN401 - JSON
     """Send a raw request and decode the JSON response; None on any failure."""
     try:
         response = asyncio.run(_send_with_timeout(port, raw))
-    except (OSError, wire.Truncated):  # includes TimeoutError
+    except OSError, wire.Truncated:  # includes TimeoutError
         return None
     return json.loads(response.body) if response.status == http.client.OK else None
 

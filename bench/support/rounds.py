@@ -2,13 +2,10 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from statistics import median
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from bench.support.figures import spread
 from bench.support.table import print_progress, table
-
-K = TypeVar("K")
-T = TypeVar("T")
 
 Figures = dict[str, float]
 """The results of one measurement, by row title."""
@@ -73,7 +70,7 @@ def print_figures(results: Mapping[str, Sequence[Figures]], targets: Mapping[str
     print_comparisons(ours, theirs, rows)
 
 
-def alternate(rounds: int, measurements: Mapping[K, Callable[[], T]]) -> dict[K, list[T]]:
+def alternate[K, T](rounds: int, measurements: Mapping[K, Callable[[], T]]) -> dict[K, list[T]]:
     """Take every measurement once per round, in reverse order in every other round, so that drift affects all."""
     results: dict[K, list[T]] = {key: [] for key in measurements}
     for number in range(rounds):

@@ -154,7 +154,7 @@ class RelayClient:
                 if response.status != HTTPStatus.OK:
                     return None
                 return await _read_bounded_body(response, voter, MAX_REPLY_BYTES)
-        except (aiohttp.ClientError, TimeoutError, ConnectionError, ReplyLost, Unreachable):
+        except aiohttp.ClientError, TimeoutError, ConnectionError, ReplyLost, Unreachable:
             return None
 
     async def _send(

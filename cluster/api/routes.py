@@ -90,7 +90,7 @@ async def _serve_table_page(node: ReadableNode, table_names: Collection[str], re
         applied_index, page = await node.read(query)
     except BadCursor as fault:
         raise Problem(400, "Bad Request", f"`after` is {fault}; use the `next` value of a page.", "not_done") from None
-    except (NotApplied, OutcomeUnknown):
+    except NotApplied, OutcomeUnknown:
         raise Problem(503, "Service Unavailable", "This voter is shutting down; try another.", "not_done") from None
     return Reply(
         body=msgspec.json.encode(

@@ -131,7 +131,7 @@ class GuardedServer(web.Server):
     def waiting_count(self) -> int:
         return len(self._waiting)
 
-    def try_admit(self, connection: "GuardedConnection") -> bool:
+    def try_admit(self, connection: GuardedConnection) -> bool:
         """Track a new connection, aborting the longest-idle one if full; False if all are handling requests."""
         is_full = self.open_count >= self._max_connections
         if is_full or not self._pool.has_room(self):
@@ -158,7 +158,7 @@ class GuardedServer(web.Server):
         self._evict(oldest)
         return True
 
-    def _evict(self, connection: "GuardedConnection") -> None:
+    def _evict(self, connection: GuardedConnection) -> None:
         self._log_full(rejected=False)
         self.untrack(connection)
         connection.drop()
@@ -175,30 +175,30 @@ class GuardedServer(web.Server):
         """Count it as turned away: clients that time out in the accept queue leave no other trace."""
         self._turned_away()
 
-    def begin_handshake(self, connection: "GuardedConnection") -> None:
+    def begin_handshake(self, connection: GuardedConnection) -> None:
         """Track a new TLS handshake, and abort the oldest one if there are too many."""
         self._handshakes[connection] = None
         if len(self._handshakes) > MAX_HANDSHAKES:
             self._evict(next(iter(self._handshakes)))
 
-    def end_handshake(self, connection: "GuardedConnection") -> None:
+    def end_handshake(self, connection: GuardedConnection) -> None:
         """Stop tracking a connection's handshake. Idempotent."""
         self._handshakes.pop(connection, None)
 
-    def protect_from_eviction(self, connection: "GuardedConnection") -> None:
+    def protect_from_eviction(self, connection: GuardedConnection) -> None:
         """Move a waiting connection to the held set, so that a full server cannot evict it until `release`."""
         if connection in self._waiting:
             del self._waiting[connection]
             self._held.add(connection)
 
-    def release(self, connection: "GuardedConnection") -> None:
+    def release(self, connection: GuardedConnection) -> None:
         """Make a held connection evictable again."""
         if connection in self._held:
             self._held.remove(connection)
             self._waiting[connection] = None
 
     @contextmanager
-    def counting_as_slow(self, connection: "GuardedConnection", caller: str) -> Iterator[None]:
+    def counting_as_slow(self, connection: GuardedConnection, caller: str) -> Iterator[None]:
         """Count a connection as slow and evictable in the block; abort the caller's oldest if it has too many."""
         self.release(connection)
         if connection in self._waiting:  # it made progress, so move it to the back
@@ -216,7 +216,7 @@ class GuardedServer(web.Server):
             if not slow and self._slow.get(caller) is slow:
                 del self._slow[caller]
 
-    def untrack(self, connection: "GuardedConnection") -> None:
+    def untrack(self, connection: GuardedConnection) -> None:
         """Stop tracking a closed connection. Idempotent."""
         self.end_handshake(connection)
         self._held.discard(connection)
@@ -234,7 +234,7 @@ class GuardedServer(web.Server):
             event = "connections rejected" if rejected else "waiting connections dropped for new ones"
             _log.warning(event, open=self.open_count, answering=len(self._held))
 
-    def __call__(self) -> "GuardedConnection":
+    def __call__(self) -> GuardedConnection:
         """Return the protocol of one new connection."""
         return GuardedConnection(
             self,

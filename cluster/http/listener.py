@@ -63,7 +63,7 @@ async def read_body(request: web.BaseRequest, max_bytes: int) -> bytes:
         raise Problem(
             408, "Request Timeout", f"The body did not arrive within {BODY_TIMEOUT_S:g} s.", "not_done"
         ) from None
-    except (web.RequestPayloadError, ConnectionError):
+    except web.RequestPayloadError, ConnectionError:
         raise Problem(400, "Bad Request", "The body is truncated or incorrectly framed.", "not_done") from None
     return bytes(body)
 

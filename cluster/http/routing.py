@@ -1,17 +1,15 @@
 """Finds the route of a method and a path: a pure look-up."""
 
 from collections.abc import Iterable
-from typing import Final, Generic, TypeVar
+from typing import Final
 from urllib.parse import unquote
 
 from fencepost.cluster.http.problem import Problem
 
-T = TypeVar("T")
-
 ANY_METHOD: Final = "*"
 
 
-class RouteTable(Generic[T]):
+class RouteTable[T]:
     """The routes of one listener, by path such as `/v1/runs/{id}` and by method."""
 
     def __init__(self, entries: Iterable[tuple[str, str, T]]) -> None:

@@ -52,12 +52,12 @@ class Configuration:
         """Return the identity of each voter's current disk, as far as known."""
         return {name: disks[-1].disk_id for name, disks in self.disks.items()}
 
-    def with_change(self, index: int, change: Change) -> "Configuration":
+    def with_change(self, index: int, change: Change) -> Configuration:
         """Return a copy with the change's disk assigned at `index`, adding any unknown disks in `change.before`."""
         before = self.with_disks((name, VoterDisk(INITIAL_INDEX, disk_id)) for name, disk_id in change.before.items())
         return before.with_disks([(change.name, VoterDisk(index, change.disk_id))], overwrite=True)
 
-    def with_disks(self, assignments: Iterable[tuple[str, VoterDisk]], *, overwrite: bool = False) -> "Configuration":
+    def with_disks(self, assignments: Iterable[tuple[str, VoterDisk]], *, overwrite: bool = False) -> Configuration:
         """Return a copy with disks added. A known disk keeps its assignment index unless `overwrite` is set."""
         disks = dict(self.disks)
         for name, disk in assignments:

@@ -8,7 +8,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from pysyncobj import SyncObj
 
@@ -18,10 +18,8 @@ from fencepost.cluster.raft.pysyncobj_shim import PeerNode, Post, TransportAdapt
 ROLES: Final = ("follower", "candidate", "leader")  # by the library's number for each
 FOLLOWER: Final = ROLES.index("follower")
 
-T = TypeVar("T")
 
-
-class Field(Generic[T]):
+class Field[T]:
     """A descriptor that gives PySyncObj's private attribute `name` a typed, writable alias."""
 
     def __init__(self, name: str) -> None:

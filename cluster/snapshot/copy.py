@@ -52,7 +52,7 @@ class Copy:
     term: int
     total: int
     digest: bytes
-    page_checksums: "Checksums | None" = field(default=None, compare=False, repr=False)
+    page_checksums: Checksums | None = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -107,7 +107,7 @@ class CheckpointStore:
             raise self._cannot_rebuild_error("the file is missing")
         self._open()
 
-    def _open(self, placeholder_at: tuple[int, int] | None = None, known: "Checksums | None" = None) -> None:
+    def _open(self, placeholder_at: tuple[int, int] | None = None, known: Checksums | None = None) -> None:
         """Verify, open and load the database, resetting the state machine's cache, durable index and digests."""
         self._machine.clear_caches()
         found = verify_file(self.path, self._identity, self._connect, known)
@@ -468,7 +468,7 @@ class CheckpointStore:
             self.path.with_name(QUARANTINE_FILE).unlink(missing_ok=True)
             fsync.sync_folder(self.path.parent)
 
-    def reopen(self, page_checksums: "Checksums | None" = None) -> None:
+    def reopen(self, page_checksums: Checksums | None = None) -> None:
         """Open the snapshot that replaced the file. Without its `page_checksums`, this reads all of it."""
         with fail_stop_on_error("reopening checkpoint.db"):
             self._open(known=page_checksums)

@@ -36,7 +36,7 @@ class Verification:
 
 
 def verify_file(
-    path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection], known: "Checksums | None" = None
+    path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection], known: Checksums | None = None
 ) -> Verification:
     """Checkpoint the WAL and verify every page. `connect` creates the file if it is missing.
 

@@ -42,7 +42,7 @@ class Prefix(NamedTuple):
     length: int = 0
     crc: int = 0
 
-    def followed_by(self, content: bytes) -> "Prefix":
+    def followed_by(self, content: bytes) -> Prefix:
         return Prefix(self.length + len(content), zlib.crc32(content, self.crc))
 
     def is_start_of(self, content: bytes) -> bool:
@@ -198,7 +198,7 @@ def _encode_record(numbers: Checksums) -> bytes:
     return _RECORD.pack(len(numbers), zlib.crc32(body)) + body
 
 
-def _decode_record(content: bytes, offset: int, min_count: int) -> "Checksums | None":
+def _decode_record(content: bytes, offset: int, min_count: int) -> Checksums | None:
     """Return the record at an offset, if it is valid. `min_count` rejects zeros, whose checksum is also 0."""
     start = offset + _RECORD.size
     if start > len(content):

@@ -71,7 +71,7 @@ class PageChecksums:
         can_resume = contents.is_complete or wal_has_the_rest
         self._writer = ChecksumWriter(self.path, contents.valid) if can_resume else None
 
-    def check(self, known: "Checksums | None" = None) -> bool:
+    def check(self, known: Checksums | None = None) -> bool:
         """Return whether all pages are intact, and if so write a new base record.
 
         The database must be closed and its WAL checkpointed. Takes about a second of CPU time per GiB.

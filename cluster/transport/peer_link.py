@@ -68,7 +68,7 @@ class PeerLink:
         self._closed_locally = self._closed_locally or not self._closed.is_set()
         self._mark_closed(why)
 
-    async def run(self, on_frame: Callable[["PeerLink", bytes], None]) -> str:
+    async def run(self, on_frame: Callable[[PeerLink, bytes], None]) -> str:
         """Exchange frames until either side closes or the heartbeat times out; return the reason.
 
         Closing the socket takes at most `CLOSE_TIMEOUT_S` more.
@@ -110,7 +110,7 @@ class PeerLink:
                     return
                 self._queued_bytes -= len(frame)  # counted until the socket has taken it
 
-    async def _receive_all(self, on_frame: Callable[["PeerLink", bytes], None]) -> None:
+    async def _receive_all(self, on_frame: Callable[[PeerLink, bytes], None]) -> None:
         """Pass each binary frame to `on_frame` and update `last_received_s`; anything else marks the link closed."""
         now_s = asyncio.get_running_loop().time
         while True:

@@ -152,7 +152,7 @@ class Watch(threading.Thread):
         try:
             with urllib.request.urlopen(request, timeout=0.3) as reply:
                 status = json.load(reply)
-        except (OSError, ValueError, urllib.error.URLError):
+        except OSError, ValueError, urllib.error.URLError:
             return None
         return str(status["node"]) if status["owner"] == status["node"] else None
 

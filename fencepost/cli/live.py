@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from threading import Event, Thread
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from rich.console import Console
 from rich.live import Live
@@ -18,13 +18,11 @@ from fencepost.cli.output import Page
 from fencepost.cli.terminal import Terminal
 from fencepost.errors import Failure
 
-T = TypeVar("T")
-
 FETCH_S: Final = 2.0
 REDRAW_S: Final = 0.5  # ages and the window size change between fetches
 
 
-class _Poller(Generic[T]):
+class _Poller[T]:
     """Keeps the latest fetched value, and the error of the last fetch if it failed."""
 
     def __init__(self, fetch: Callable[[], T]) -> None:
@@ -43,7 +41,7 @@ class _Poller(Generic[T]):
             self.stopped.wait(FETCH_S)
 
 
-def watch(
+def watch[T](
     fetch: Callable[[], T],
     layout: Callable[[T | None, str | None, int], Page],
     now_ms: Callable[[], int],

@@ -117,8 +117,8 @@ class Table:
 class ByDestination:
     """Parts that differ for a person at a terminal, and for a pipe, where scripts rely on the released output."""
 
-    terminal: Sequence["Part"] = ()
-    pipe: Sequence["Part"] = ()
+    terminal: Sequence[Part] = ()
+    pipe: Sequence[Part] = ()
 
 
 Part: TypeAlias = str | Dated | Table | ByDestination
@@ -215,7 +215,7 @@ def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     """Return rows as lines, each column but the last as wide as its widest cell."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
 
 
 def parse_time(text: str) -> datetime:

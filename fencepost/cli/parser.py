@@ -136,7 +136,7 @@ class Parser(argparse.ArgumentParser):
         return self._actions
 
     @property
-    def commands(self) -> list["Parser"]:
+    def commands(self) -> list[Parser]:
         found = [dict(each.choices) for each in self._actions if isinstance(each.choices, dict)]
         return [each for choices in found for each in choices.values()]
 
@@ -166,7 +166,7 @@ class Parser(argparse.ArgumentParser):
             value = {"type": "array", "items": value}
         return value | ({"description": description} if description else {})
 
-    def command(self, name: str) -> "Parser | None":
+    def command(self, name: str) -> Parser | None:
         """Return the parser of the named subcommand, or None if there is none."""
         commands = next((each for each in self._actions if isinstance(each.choices, dict)), None)
         subparser = None if commands is None else dict(commands.choices or {}).get(name)

@@ -1,18 +1,18 @@
 """Waits out the period after a restore in which the owner collects its workers' reports."""
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.cli.shell import Shell
 from fencepost.errors import Failure, Uncertain
-
-T = TypeVar("T")
 
 MAX_WAITS: Final = 10
 """The period starts again with each new owner."""
 
 
-def send_after_reports(shell: Shell, send: Callable[[], T], wait_in: Callable[[T], int | None] = lambda _: None) -> T:
+def send_after_reports[T](
+    shell: Shell, send: Callable[[], T], wait_in: Callable[[T], int | None] = lambda _: None
+) -> T:
     """Call `send`, and again after each wait that the owner asks for. The owner stores no such refusal under the key.
 
     Args:

@@ -48,7 +48,7 @@ class AsyncClient:
         return await run_steps(steps, lambda request: self.send(with_token(request, token)))
 
 
-async def run_steps(steps: Steps[T], send: Send, sleep: Callable[[float], Awaitable[None]] = asyncio.sleep) -> T:
+async def run_steps[T](steps: Steps[T], send: Send, sleep: Callable[[float], Awaitable[None]] = asyncio.sleep) -> T:
     """Perform the requests and delays that `steps` yields, pass it each response or failure, and return its result."""
     try:
         step = next(steps)

@@ -76,7 +76,7 @@ class AsyncTransport:
         try:
             async with new_session(aiohttp.TCPConnector(ssl=self.tls or True, force_close=True)) as http:
                 response = await _exchange(http, request, _Progress())
-        except (NotSent, ResponseLost):
+        except NotSent, ResponseLost:
             return None
         return None if response is None else read_view(response.status, response.body)
 
@@ -108,7 +108,7 @@ async def _exchange(http: aiohttp.ClientSession, request: Request, progress: _Pr
                     raise ResponseLost(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
     except aiohttp.ClientSSLError as error:
         raise NotSent(describe_handshake_error(error.__cause__ or error)) from error
-    except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+    except aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError:
         return None
     except TimeoutError as error:
         raise ResponseLost("timed out waiting for a response; the voter may be hung") from error

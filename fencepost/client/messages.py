@@ -101,7 +101,7 @@ class Request:
         return f"{path}?{MIN_VERSION_PARAMETER}={LOWEST_RUNNING_VERSION}{separator and '&'}{query}"
 
     @classmethod
-    def of(cls, call: Call[T], key: str | None) -> "Request":
+    def of(cls, call: Call[T], key: str | None) -> Request:
         """Return the request for a call, without an address."""
         headers = {} if key is None else {"Idempotency-Key": key}
         return cls("", "POST" if call.body else "GET", call.target, headers, call.body)
@@ -183,7 +183,7 @@ about that, and `ResponseLost` if any part of the request may have been sent.
 """
 
 
-def parse_result(call: Call[T], response: Response) -> Result[T]:
+def parse_result[T](call: Call[T], response: Response) -> Result[T]:
     """Parse a successful response. Raises ResponseLost if it is not JSON, and therefore not from a voter."""
     try:
         body = _parse_json(response.body)

@@ -5,15 +5,12 @@ from dataclasses import dataclass
 from enum import EnumType
 from functools import cache, cached_property
 from types import NoneType, UnionType
-from typing import Annotated, Any, Generic, Literal, TypeVar, Union, cast, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin
 
 import msgspec
 from msgspec import Struct, UnsetType, ValidationError
 
 from fencepost.errors import Failure
-
-T_co = TypeVar("T_co", covariant=True)
-T = TypeVar("T")
 
 _struct_fields = cache(msgspec.structs.fields)
 
@@ -27,7 +24,7 @@ class UnexpectedResponse(Failure):
 
 
 @dataclass(frozen=True)
-class Result(Generic[T_co]):
+class Result[T_co]:
     """A successful response.
 
     Attributes:
@@ -58,7 +55,7 @@ class Result(Generic[T_co]):
             return None
 
 
-def decode(data: object, model: type[T]) -> T:
+def decode[T](data: object, model: type[T]) -> T:
     """Convert parsed JSON to a response type.
 
     Unlike `msgspec.convert`, this tolerates version differences: a missing nullable field is None, and unknown fields

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from http import HTTPStatus
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from fencepost.client import voter_version
 from fencepost.client.messages import RELAYED_HEADER, NotSent, Request, Response, ResponseLost, Steps
@@ -77,7 +77,7 @@ class Fault:
 
 
 @dataclass(kw_only=True)
-class Tries(Generic[T]):
+class Tries[T]:
     """One call, and what its tries have established.
 
     Attributes:
@@ -272,7 +272,7 @@ class RetryEngine:
             self._selector.record_follower(url)
 
 
-def _needs_confirmation(tries: Tries[T], fault: Fault) -> bool:
+def _needs_confirmation[T](tries: Tries[T], fault: Fault) -> bool:
     """Return whether a refusal may have just been stored. Not all are, so only its replay settles earlier tries."""
     is_new_refusal = fault.response is not None and fault.response.problem.again is False
     return is_new_refusal and tries.is_unknown and not tries.is_result_lost
@@ -291,7 +291,7 @@ def _requested_delay_s(fault: Fault) -> float:
     return 0.0 if fault.response.status == HTTPStatus.SERVICE_UNAVAILABLE and delay_s <= 1 else delay_s
 
 
-def _may_retry_help(tries: Tries[T], faults: list[Fault], limits: Limits) -> bool:
+def _may_retry_help[T](tries: Tries[T], faults: list[Fault], limits: Limits) -> bool:
     """Return whether to follow a round that had these faults with another."""
     clearest = max(fault.kind for fault in faults)
     if clearest in {FaultKind.REFUSED, FaultKind.UNAUTHORIZED}:

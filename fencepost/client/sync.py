@@ -162,7 +162,7 @@ class Client:
         return run_steps(steps, self.send, self.retry.sleep)
 
 
-def run_steps(steps: Steps[T], send: Send, sleep: Callable[[float], Any]) -> T:
+def run_steps[T](steps: Steps[T], send: Send, sleep: Callable[[float], Any]) -> T:
     """Perform the requests and delays that `steps` yields, pass it each response or failure, and return its result."""
     try:
         step = next(steps)

@@ -103,7 +103,7 @@ def _read_status(request: Request) -> Steps[_Status | None]:
     try:
         response = yield replace(request, method="GET", target="/v1/status", headers={}, body=b"")
         return None if response is None else msgspec.json.decode(response.body, type=_Status)
-    except (ResponseLost, msgspec.MsgspecError):
+    except ResponseLost, msgspec.MsgspecError:
         return None
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.selection import PROGRESS_INTERVAL_MS, warn_of_refusals
@@ -31,8 +31,6 @@ from fencepost.models.rerun.marks import OUTDATED, Mark, is_mark
 from fencepost.models.runs import UnknownForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.wording import abbreviate
-
-T = TypeVar("T")
 
 MAX_GROUPS: Final = 20
 _SCOPE: Final = "on every worker host, and in every pod and remote job"
@@ -147,7 +145,7 @@ def _send_batches(
     return result
 
 
-def _send_across_failover(shell: Shell, send: Callable[[], T]) -> T:
+def _send_across_failover[T](shell: Shell, send: Callable[[], T]) -> T:
     """Send a batch, and once more if it is unconfirmed. A new owner cannot settle it until it has waited for its workers."""
     try:
         return send_after_reports(shell, send)

@@ -338,7 +338,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
         try:
             with path.open("rb") as file:
                 summaries.append({"file": str(path), **summarize(file)})
-        except (KeyError, ValueError, TypeError, OverflowError):
+        except KeyError, ValueError, TypeError, OverflowError:
             errors.append(f"{path} is intact, but this version cannot list it; use the one that wrote it")
         except InvalidCopy as error:
             errors.append(f"{path} is unusable: {error}")

@@ -77,7 +77,7 @@ def _default_doctor_folders() -> list[Path]:
     return [local]
 
 
-def as_page(findings: Sequence["Finding"]) -> list[Part]:
+def as_page(findings: Sequence[Finding]) -> list[Part]:
     """Format one line per finding, followed by the number of problems."""
     lines = [_KINDS[each.verdict](f"{each.verdict:<5}  {each.about}: {each.says}.") for each in findings]
     wrong = sum(each.verdict == "wrong" for each in findings)

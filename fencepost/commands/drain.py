@@ -91,7 +91,7 @@ def _wait_until_idle(worker: str, shell: Shell, sleep: Callable[[float], None], 
             if not attempts and _confirm_idle(worker, shell):
                 return
             status = f"waiting for {plural(len(attempts), 'attempt')}" if attempts else "waiting for the owner's count"
-        except (_GaveUp, Forbidden, Unauthenticated):
+        except _GaveUp, Forbidden, Unauthenticated:
             raise
         except (Failure, Uncertain) as error:
             attempts, status = [], f"waiting for the cluster: {error}"

@@ -159,7 +159,7 @@ def _redeem_as_secret(
     )
 
 
-def _join_as_voter(arguments: Namespace, invitation: Invitation, issuer: "InvitingVoter") -> str:
+def _join_as_voter(arguments: Namespace, invitation: Invitation, issuer: InvitingVoter) -> str:
     """Set up this host's voter and any worker, start them if asked to, and return the text to print."""
     if arguments.listen is None and invitation.host is not None and not is_local(invitation.host):
         raise Failure(

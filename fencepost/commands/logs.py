@@ -184,7 +184,7 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
         else:
             for each in streams:
                 each.fetch_written()
-    except (Forbidden, NoResponse, Unauthenticated):
+    except Forbidden, NoResponse, Unauthenticated:
         raise
     except Failure:
         _show_stored_tail(attempt, run := _fetch_run(attempt))
@@ -193,7 +193,7 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
     return _print_buffered_output(arguments, attempt, streams)
 
 
-def _show_stored_tail(attempt: "_Attempt", run: ShowForm | None) -> None:
+def _show_stored_tail(attempt: _Attempt, run: ShowForm | None) -> None:
     """Print the attempt's failure output that the cluster stores, if any, on standard error."""
     failed = [each for each in run.attempts if each.tail and attempt.n in {None, each.n}] if run is not None else []
     if failed:
@@ -201,7 +201,7 @@ def _show_stored_tail(attempt: "_Attempt", run: ShowForm | None) -> None:
         attempt.shell.write_error(escape_controls(failed[-1].tail))
 
 
-def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
+def _fetch_run(attempt: _Attempt) -> ShowForm | None:
     """Fetch the attempt's run from the cluster; return None on failure, since it only adds detail to the output."""
     with suppress(Failure):
         return attempt.shell.read(api.run(attempt.run_id))
@@ -317,7 +317,7 @@ def _follow_across_outages(attempt: _Attempt, open_streams: list[_Stream], sleep
     while open_streams:
         try:
             _follow(open_streams, sleep)
-        except (Forbidden, Unauthenticated):
+        except Forbidden, Unauthenticated:
             raise
         except Failure:
             if attempt.worker is None or not is_in_progress:

@@ -30,7 +30,7 @@ class Address:
         return f"{bracketed(self.host)}:{self.port}"
 
     @property
-    def local(self) -> "Address":
+    def local(self) -> Address:
         """The address at which this host reaches the listener."""
         return Address({ANY_IPV4: "127.0.0.1", "::": "::1"}.get(self.host, self.host), self.port)
 

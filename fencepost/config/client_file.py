@@ -94,7 +94,7 @@ def _trust_only(pem: str, source: str) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
         context.load_verify_locations(cadata=pem)
-    except (ssl.SSLError, TypeError, ValueError):
+    except ssl.SSLError, TypeError, ValueError:
         raise Unfit(f"{source} contains no valid PEM certificate; use the CA that signed the console's") from None
     return context
 

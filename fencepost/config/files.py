@@ -170,7 +170,7 @@ class WorkerConfig:
             if isinstance(self.credential, Path):
                 return load_token(self.credential)
             secret = self.credential.read(WorkerSecret)
-        except (InputError, Unfit):
+        except InputError, Unfit:
             return self.token
         return secret.token.encode() if secret.name == self.name else self.token
 

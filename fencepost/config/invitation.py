@@ -74,7 +74,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         packed = word[len(PREFIX) :]
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), type=cls)
-        except (binascii.Error, ValueError, RecursionError, msgspec.MsgspecError):
+        except binascii.Error, ValueError, RecursionError, msgspec.MsgspecError:
             raise IncompleteInvitation(
                 "the invitation is not whole; copy the line from its first letter to its last"
             ) from None

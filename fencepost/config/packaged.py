@@ -48,7 +48,7 @@ def service_user(unit: str) -> str | None:
     argv = ["systemctl", "show", "--value", "--property=User", "--", unit]
     try:
         done = subprocess.run(argv, capture_output=True, text=True, timeout=_SYSTEMCTL_TIMEOUT_S, check=True)  # noqa: S603 -- no shell
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return done.stdout.strip() or "root"
 

@@ -71,7 +71,7 @@ class Secret(msgspec.Struct, frozen=True, kw_only=True):
             check_token(secret.token.encode(), source)
             if secret.urls and tuple(map(parse_base_url, secret.urls)) == secret.urls:
                 return secret
-        except (ValueError, RecursionError, zlib.error, msgspec.MsgspecError, Unfit):
+        except ValueError, RecursionError, zlib.error, msgspec.MsgspecError, Unfit:
             pass  # raised below, so that no exception with its contents is chained
         raise InputError(f"{source} is truncated or damaged; {fix}, whole and once")
 

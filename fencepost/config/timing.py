@@ -3,7 +3,7 @@
 import dataclasses
 import math
 from collections.abc import Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.nearest import quoted, suggestion
@@ -14,10 +14,8 @@ from fencepost.worker.timing import Timing as WorkerTiming
 
 MAX_DURATION_S: Final = 366 * 86_400.0
 
-Timing = TypeVar("Timing", RaftTiming, RunnerTiming, WorkerTiming)
 
-
-def parse_timing(
+def parse_timing[Timing: (RaftTiming, RunnerTiming, WorkerTiming)](
     file: TomlFile, configured: Mapping[str, float | str], record: type[Timing], *others: type[Any]
 ) -> Timing:
     """Build one component's timing record from the configured durations and its defaults.

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -23,7 +23,6 @@ from fencepost.worker.admission.addresses import UrlOrder, may_learn
 
 FILE_NAME: Final = "addresses.json"
 
-T = TypeVar("T")
 
 _log = get_logger("addresses")
 
@@ -74,10 +73,10 @@ def current_admission_urls(config: WorkerConfig) -> tuple[str, ...]:
     return stored.learned if is_usable else config.admission_urls
 
 
-def _read(data_dir: Path, form: type[T]) -> T | None:
+def _read[T](data_dir: Path, form: type[T]) -> T | None:
     try:
         return msgspec.json.decode((data_dir / FILE_NAME).read_bytes(), type=form)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (OSError, ValueError, RecursionError) as error:
         _log.warning("learned addresses ignored", file=str(data_dir / FILE_NAME), why=str(error))

@@ -7,7 +7,7 @@ shows "none" when it means "unavailable".
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.results import Result
@@ -16,7 +16,6 @@ from fencepost.errors import Failure, Forbidden, Unauthenticated
 from fencepost.models.calls import Change, Read
 
 T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 FRESH_S: Final = 0.9
 """Default cache lifetime: just under the update interval of a live page."""
@@ -29,7 +28,7 @@ EVICT_AFTER_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Fetched(Generic[T_co]):
+class Fetched[T_co]:
     """The latest response to a query, and the error if refreshing it failed.
 
     Attributes:
@@ -48,7 +47,7 @@ class Fetched(Generic[T_co]):
     code: str | None = None
 
     @property
-    def rows(self: "Fetched[Sequence[T]]") -> Sequence[T]:
+    def rows(self: Fetched[Sequence[T]]) -> Sequence[T]:
         """The items of a list response. Also empty without a response, so check `value` before reporting "none"."""
         return self.value or ()
 
@@ -59,7 +58,7 @@ class _CacheEntry:
     requested_s: float = float("-inf")
     used_s: float = 0.0
     version: object = None
-    refresh: "asyncio.Task[Fetched[Any]] | None" = None
+    refresh: asyncio.Task[Fetched[Any]] | None = None
 
 
 @dataclass(slots=True, eq=False)

@@ -47,6 +47,6 @@ class Readiness:
         request = Request(url, "GET", LEADER_CHECK_PATH, {}, b"", TIMEOUT_S, quiet_s=math.inf)
         try:
             response = await asyncio.wait_for(self._voters.send(request), TIMEOUT_S)
-        except (NotSent, ResponseLost, TimeoutError):
+        except NotSent, ResponseLost, TimeoutError:
             return False
         return response is not None and response.status == HTTPStatus.OK

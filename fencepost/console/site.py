@@ -448,7 +448,7 @@ async def _read_form(request: web.Request) -> dict[str, str]:
         fields = await request.post()
     except web.HTTPRequestEntityTooLarge:
         raise BadRequest("The form is larger than 1 MiB. Shorten its text, or select fewer runs.", 413) from None
-    except (ValueError, LookupError):  # the latter for an unknown charset
+    except ValueError, LookupError:  # the latter for an unknown charset
         raise BadRequest("The form is malformed, or is not UTF-8. Reload the page and submit it again.") from None
     return {name: value for name, value in fields.items() if isinstance(value, str)}
 

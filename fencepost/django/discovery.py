@@ -66,7 +66,7 @@ def _import_while_apps_load() -> None:
         autodiscover_modules(*task_module_names())
         if registered():
             return
-    except (ImportError, AttributeError):  # how a circular import fails; any other cause is raised again below
+    except ImportError, AttributeError:  # how a circular import fails; any other cause is raised again below
         pass
     if apps.is_installed("django.contrib.admin"):
         from django.contrib.admin import apps as admin  # noqa: PLC0415 - only if it is installed

@@ -65,14 +65,14 @@ class Watch:
             raise
 
 
-def call_in_background(function: Callable[[], T]) -> Future[T]:
+def call_in_background[T](function: Callable[[], T]) -> Future[T]:
     """Start `function` in a daemon thread, which unlike an executor's does not delay exit after Ctrl-C."""
     future = Future[T]()
     Thread(target=_resolve, args=(future, function), daemon=True).start()
     return future
 
 
-def _resolve(future: Future[T], function: Callable[[], T]) -> None:
+def _resolve[T](future: Future[T], function: Callable[[], T]) -> None:
     try:
         future.set_result(function())
     except BaseException as error:  # noqa: BLE001 - `future.result` raises it

@@ -41,7 +41,7 @@ def _format_table(table: str, width: int) -> str:
     widths = [max(map(len, column)) for column in zip(heads, *rows, strict=False)]
     if sum(widths) + 2 * len(widths) <= width:
         lines = (heads, ["-" * each for each in widths], *rows)
-        return "\n".join("  ".join(map(str.ljust, line, widths)).rstrip() for line in lines)
+        return "\n".join("  ".join(map(str.ljust, line, widths, strict=False)).rstrip() for line in lines)
     records = (
         "\n".join(
             _wrap(f"{head}: {cell}" if head else cell, width, "  " if column else "", "    ")

@@ -3,20 +3,16 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
-from typing import Generic, ParamSpec, Self, TypeVar, cast
+from typing import Self, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 import msgspec
 
-B = TypeVar("B")
-P = ParamSpec("P")
-Q = TypeVar("Q", bound=msgspec.Struct)
-T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 
 @dataclass(frozen=True)
-class Call(Generic[T_co]):
+class Call[T_co]:
     """A request and the type of its response. Query parameters that are None or False are omitted."""
 
     path: str
@@ -48,7 +44,7 @@ class Change(Call[T_co]):
 
 
 @dataclass(frozen=True)
-class ReadRoute(Generic[P, Q, T]):
+class ReadRoute[**P, Q: msgspec.Struct, T]:
     """The path, query type and response type of a GET route, shared by the server's router and the clients."""
 
     path: str
@@ -83,7 +79,7 @@ class Subject(Enum):
 
 
 @dataclass(frozen=True)
-class Mutation(Generic[B, T]):
+class Mutation[B, T]:
     """The path, request type and response type of a POST route, shared by the server's router and the clients.
 
     Attributes:

@@ -26,7 +26,7 @@ MAX_INODES: Final = 1 << 40
 _FIRST_RENEWAL_S: Final = 3.0
 
 
-async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | None":
+async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> VoterTls | None:
     """Issue the voter's certificate and return its TLS state; None without `[tls]`.
 
     Raises:

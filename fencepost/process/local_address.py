@@ -27,6 +27,6 @@ def has_only_ipv6(host: str) -> bool:
 def _resolve(host: str) -> list[tuple[int, str]]:
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return [(family, str(address[0])) for family, _, _, _, address in found]

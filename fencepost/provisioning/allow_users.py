@@ -83,7 +83,7 @@ def _check_preconditions(path: Path, users: Collection[str]) -> None:
     for user in users:
         try:
             pwd.getpwnam(user)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise InputError(f"there is no user {quoted(user)} on this host; create it first") from None
     if packaged.service_of("worker", path) is None:
         raise Failure(

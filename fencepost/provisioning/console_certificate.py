@@ -52,7 +52,7 @@ def _is_current(path: Path, authority: Authority, hosts: list[str], now_ms: int)
     try:
         pem = path.read_bytes()
         certificate = parse_certificates(pem)[0]
-    except (FileNotFoundError, CertificateError):
+    except FileNotFoundError, CertificateError:
         return False
     if certificate.role != "console":
         raise Failure(

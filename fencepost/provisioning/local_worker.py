@@ -96,5 +96,5 @@ def read_request(data_dir: Path) -> PendingWorker | None:
         return msgspec.json.decode(path.read_bytes(), type=PendingWorker)
     except FileNotFoundError:
         return None
-    except (OSError, ValueError, RecursionError, msgspec.MsgspecError):
+    except OSError, ValueError, RecursionError, msgspec.MsgspecError:
         raise Unfit(f"{path}: cannot be read; delete it, and invite the worker with `fencepost worker add`") from None

@@ -88,7 +88,7 @@ def referenced_files(path: Path) -> list[Path]:
     """
     try:
         tables = TomlFile.read(path).table.get("calendar") if path.is_file() else None
-    except (InputError, OSError):
+    except InputError, OSError:
         return []
     names = [each.get("file") for each in tables if isinstance(each, dict)] if isinstance(tables, list) else []
     return [path.parent / name for name in names[:MAX_CALENDARS] if isinstance(name, str)]

@@ -4,7 +4,7 @@ from collections.abc import Generator, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
@@ -31,7 +31,6 @@ from fencepost.runner.schedule_spec import After, Every, FullName, Manual, Moves
 from fencepost.schedules.frequency import describe_frequency
 from fencepost.worker.protocol.kinds import endpoint_of
 
-T = TypeVar("T")
 _SHORTEST_DAYS: Final[Mapping[Per, int]] = {"day": 1, "week": 7, "month": 28, "quarter": 90, "year": 365}
 
 
@@ -92,7 +91,7 @@ def _definition_notes(body: ApplyBody, specs: Sequence[ScheduleSpec], now_ms: in
     return _finish(steps)
 
 
-def _finish(steps: Generator[None, object, T]) -> T:
+def _finish[T](steps: Generator[None, object, T]) -> T:
     """Run at once a search that the owner runs in steps."""
     try:
         while True:

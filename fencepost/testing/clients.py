@@ -90,7 +90,7 @@ class _SkippingOperations(Operations):
 class _InMemory(BaseClient[Pool]):
     """The construction, clock and transport of both test clients."""
 
-    def __init__(self, *, now: datetime | None = None, share: "Client | AsyncClient | None" = None) -> None:
+    def __init__(self, *, now: datetime | None = None, share: Client | AsyncClient | None = None) -> None:
         """Start an empty cluster.
 
         Args:
@@ -126,7 +126,7 @@ class _InMemory(BaseClient[Pool]):
         return self._worker.webhooks
 
     @cached_property
-    def _twin(self) -> "Client | AsyncClient":
+    def _twin(self) -> Client | AsyncClient:
         """A client of the other kind for the same cluster."""
         return AsyncClient(share=self) if isinstance(self, Client) else Client(share=cast("AsyncClient", self))
 
@@ -161,7 +161,7 @@ class _RunningCluster:
     """A cluster during a task, and the client that advanced it. Clients that share a cluster give equal values."""
 
     worker: InlineWorker
-    client: "Client | AsyncClient" = field(compare=False)
+    client: Client | AsyncClient = field(compare=False)
 
     def client_from_env(self, kind: type[T], timeout: Duration) -> T:
         from_env = partial(cast("Any", kind).from_env, timeout=timeout)
@@ -173,7 +173,7 @@ class _RunningCluster:
             client.__init__(_URL, TOKEN, ca=None, timeout=timeout)
         return cast("T", client)
 
-    def client_like(self, other: object) -> "Client | AsyncClient":
+    def client_like(self, other: object) -> Client | AsyncClient:
         """Return a client of this cluster that is blocking if `other` is."""
         is_same_kind = isinstance(other, blocking.Client) == isinstance(self.client, blocking.Client)
         return self.client if is_same_kind else self.client._twin  # noqa: SLF001 - the same module

@@ -63,7 +63,7 @@ class Webhook:
     body: str
 
 
-Calls: TypeAlias = Generator[PreparedCall, Result, None]
+Calls: TypeAlias = Generator[PreparedCall, Result]
 """Yields each task to call and receives its result. No lock is held meanwhile, so the task may use the client."""
 
 

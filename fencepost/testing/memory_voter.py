@@ -232,7 +232,7 @@ class MemoryVoter:
         return min(events_ms, default=None)
 
 
-def _shut_down(loop: VirtualLoop, running: "asyncio.Task[None]", db: sqlite3.Connection) -> None:
+def _shut_down(loop: VirtualLoop, running: asyncio.Task[None], db: sqlite3.Connection) -> None:
     running.cancel()
     loop.run_until_complete(asyncio.wait([running]))
     loop.run_until_complete(loop.shutdown_asyncgens())

@@ -24,7 +24,7 @@ class _FromTarget:
     def __set_name__(self, _owner: type, name: str) -> None:
         self._name = name
 
-    def __get__(self, client: "_Following | None", _owner: type) -> object:
+    def __get__(self, client: _Following | None, _owner: type) -> object:
         return self if client is None else getattr(client._find_target(), self._name)  # noqa: SLF001 - the same module
 
     def __set__(self, _client: object, _value: object) -> None:

@@ -6,9 +6,7 @@ import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _closers: Final[dict[weakref.ref[object], Callable[[], None]]] = {}
 _BLOCKS_LOOP: Final = ContextVar("fencepost_blocks_loop", default=False)
@@ -37,7 +35,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Do nothing: the loop never sleeps."""
 
 
-def outside_event_loop(function: Callable[[], T]) -> T:
+def outside_event_loop[T](function: Callable[[], T]) -> T:
     """Call a function that may run an event loop: in this thread, or in another one if this thread already runs one."""
     if not _is_in_event_loop():
         return function()

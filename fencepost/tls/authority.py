@@ -80,7 +80,7 @@ def dns_names(pem: bytes) -> frozenset[str]:
     """Return the first certificate's host names in lower case; none if they cannot be read."""
     try:
         names = _alternative_names(_load_certificates(pem)[0])
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):  # OpenSSL is more lenient
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:  # OpenSSL is more lenient
         return frozenset()
     return frozenset(each.value.lower() for each in names if isinstance(each, x509.DNSName))
 
@@ -155,7 +155,7 @@ class Authority:
             certificate = _load_certificates(pem)[0]
             certificate.verify_directly_issued_by(self._certificate)
             has_key = _load_key(pem, "certificate's").public_key() == certificate.public_key()
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
             return False
         return has_key and set(_alternative_names(certificate)) == set(map(_general_name, hosts))
 
@@ -212,7 +212,7 @@ _PURPOSES: Final[dict[Role, Sequence[x509.ObjectIdentifier]]] = {
 def _load_key(pem: bytes, holder: str) -> ec.EllipticCurvePrivateKey:
     try:
         loaded = load_pem_private_key(pem, password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise CertificateError(f"the {holder} key is not an unencrypted PEM key") from None
     if not isinstance(loaded, ec.EllipticCurvePrivateKey):
         raise CertificateError(f"the {holder} key is not an EC key")
@@ -228,7 +228,7 @@ def _load_certificates(pem: bytes) -> list[x509.Certificate]:
     """Parse all certificates in `pem`; raise CertificateError if it is invalid or has none."""
     try:
         return x509.load_pem_x509_certificates(pem)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise CertificateError("there is no readable PEM certificate") from None
 
 
@@ -260,7 +260,7 @@ def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
     try:
         loaded = x509.load_pem_x509_csr(request)
         key, is_signed = loaded.public_key(), loaded.is_signature_valid
-    except (ValueError, UnsupportedAlgorithm, InvalidSignature):
+    except ValueError, UnsupportedAlgorithm, InvalidSignature:
         raise CertificateError("invalid PEM certificate signing request") from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise CertificateError("the request must use an EC P-256 key")

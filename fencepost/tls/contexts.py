@@ -105,6 +105,6 @@ def _create_context(protocol: int, trusted: bytes, verify: ssl.VerifyMode) -> ss
         context.sslsocket_class = _SocketToVoter
     try:
         context.load_verify_locations(cadata=trusted.decode("ascii"))
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise CertificateError("there is no readable PEM certificate") from None
     return context

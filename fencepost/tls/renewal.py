@@ -111,7 +111,7 @@ class Renewal:
         if self._issue_by_proof is not None and (self.is_invalid or not self._is_file_kept):
             try:
                 return await self._issue_by_proof(prove_holder(request, self._pem)), True
-            except (NotIssued, CertificateError):
+            except NotIssued, CertificateError:
                 if self.is_invalid:
                     raise
         return await self._issue(request), False

@@ -93,7 +93,7 @@ class Adoptions:
         try:
             async with asyncio.timeout(self._timing.propose_s):
                 await self._node.barrier()  # a deposed owner has no record of its successor's attempts either
-        except (NotApplied, OutcomeUnknown, TimeoutError):
+        except NotApplied, OutcomeUnknown, TimeoutError:
             return []  # the worker asks again
         confirmed = await self._node.read(lambda db: _select_untracked(db, deleted))
         return [each.execution_id for each in confirmed]

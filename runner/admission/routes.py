@@ -56,7 +56,9 @@ def admission_routes(admission: Admission) -> list[Route]:
     ]
 
 
-def _post_route(path: str, kind: type[Message], handler: Handler[Message]) -> Route:
+def _post_route[Message: (Poll, Permits, Fences, Reports, Outputs)](
+    path: str, kind: type[Message], handler: Handler[Message]
+) -> Route:
     """Wrap a handler in a POST route that decodes `kind` and denies undecodable items individually."""
 
     async def handle(request: Request) -> Reply:
@@ -127,7 +129,9 @@ def require_media_type(request: Request) -> None:
         raise Problem(415, "Unsupported Media Type", detail, "not_done")
 
 
-def _decode_request(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
+def _decode_request[Message: (Poll, Permits, Fences, Reports, Outputs)](
+    request: Request, kind: type[Message]
+) -> tuple[Message, list[int]]:
     """Decode a request; return the message without its invalid items, and their positions.
 
     Raises:
@@ -151,7 +155,9 @@ def _decode_request(request: Request, kind: type[Message]) -> tuple[Message, lis
     return message, unreadable
 
 
-def _decode_valid_items(body: object, kind: type[Message]) -> tuple[Message, list[int]]:
+def _decode_valid_items[Message: (Poll, Permits, Fences, Reports, Outputs)](
+    body: object, kind: type[Message]
+) -> tuple[Message, list[int]]:
     """Validate a batch item by item; return the message with the valid items, and the others' positions.
 
     Raises:

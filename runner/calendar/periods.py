@@ -100,7 +100,7 @@ class Period(NamedTuple):
             return Span(self.start_s * 1000, self.end_s * 1000)
         return Span(_midnight_ms(self.start_s, zone), _midnight_ms(self.end_s, zone))
 
-    def following(self) -> "Period":
+    def following(self) -> Period:
         if self.unit < Unit.DAY:
             return Period(self.unit, self.end_s, self.end_s + _SECONDS[self.unit])
         return period_of(self.unit, self.end_s * 1000, 0)

@@ -4,7 +4,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import islice, takewhile
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables.schedules.planned import Need
@@ -23,12 +23,11 @@ Six B-trees are ordered by run ID, so each save then writes a few adjacent pages
 """
 _RANK_BITS: Final = 30  # the most that Python stores in its smallest integer
 
-T = TypeVar("T")
 _Entry = tuple[int, int, str, Need]
 """When to plan a schedule, its rank among those with the same time, its ID, and what its runs need."""
 
 
-def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
+def round_robin[T](groups: Iterable[Iterable[T]]) -> Iterator[T]:
     """Lazily yield one item of each group in turn, until all are exhausted."""
     rotation = deque(map(iter, groups))
     while rotation:

@@ -4,14 +4,12 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 MAX_BLOCK: Final = 1_000
 
-T = TypeVar("T", bound=tuple[Any, ...])
 
-
-class SortedList(Generic[T]):
+class SortedList[T: tuple[Any, ...]]:
     """Distinct tuples in ascending order, kept in blocks so that a change moves at most `MAX_BLOCK` of them.
 
     A heap can remove only its top. Other removed items would stay in it, and every reader would pass over them again.

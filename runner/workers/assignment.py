@@ -67,7 +67,7 @@ class WorkerCapacity:
         if self.occupied is not None:
             self.occupied.add(kind, pool)
 
-    def copy(self) -> "WorkerCapacity":
+    def copy(self) -> WorkerCapacity:
         """Return a copy with independent slot counts and the same contact."""
         return replace(self, occupied=None if self.occupied is None else self.occupied.copy())
 

@@ -93,7 +93,7 @@ class Contact:
     update_number: int = 0
     reported: frozenset[AttemptKey] = frozenset()
 
-    def repeats(self, earlier: "Contact") -> bool:
+    def repeats(self, earlier: Contact) -> bool:
         """Whether its poll was only a heartbeat, which gives a turn nothing new to act on."""
         return _lasting_fields(self) == _lasting_fields(earlier)
 

@@ -33,7 +33,7 @@ class OutputRequests:
     """The pending output requests of one epoch."""
 
     _pending: dict[str, _PendingRequest] = field(default_factory=dict)
-    _numbers: "count[int]" = field(default_factory=count)
+    _numbers: count[int] = field(default_factory=count)
 
     async def read(
         self,

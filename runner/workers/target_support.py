@@ -80,7 +80,7 @@ class TargetSupport:
 
     def takers(
         self, kinds: Collection[Kind], reservations: Reservations | None, *, exempt: bool = False
-    ) -> Callable[[str, str], "FreeWorkers"]:
+    ) -> Callable[[str, str], FreeWorkers]:
         """Return a function from a pool and namespace to the workers that have a slot there for one of these kinds."""
 
         @cache
@@ -191,7 +191,7 @@ class FreeWorkers:
             self._support.history.workers_with_suspects() if causes.has_suspects else None,
         )
 
-    def unused_by(self, runs: Sequence[Claimable]) -> "FreeWorkers | None":
+    def unused_by(self, runs: Sequence[Claimable]) -> FreeWorkers | None:
         """Return the workers that can take none of these runs, if any."""
         free_of = self._free_of
 

@@ -52,7 +52,7 @@ SANE = (
 ODD = (None, True, -1, 1e308, 10**40, "", "\ud800", "\0", [], {}, [[]], "x" * 1_000)
 
 
-def server(*words: str) -> "subprocess.Popen[bytes]":
+def server(*words: str) -> subprocess.Popen[bytes]:
     pipe = subprocess.PIPE
     return subprocess.Popen([*FENCEPOST, "mcp", *words], stdin=pipe, stdout=pipe, stderr=pipe, env=ENVIRON)
 

@@ -68,7 +68,7 @@ def _signature(name, function):
         parts.insert(count, "/")
     if arguments.vararg or arguments.kwonlyargs:
         parts.append("*" + (show(arguments.vararg) if arguments.vararg else ""))
-    parts += map(show, arguments.kwonlyargs, arguments.kw_defaults)
+    parts += map(show, arguments.kwonlyargs, arguments.kw_defaults, strict=False)
     parts += [f"**{show(arguments.kwarg)}"] if arguments.kwarg else []
     result = "" if node.name == "__init__" else " -> " + ast.unparse(node.returns).strip("'")
     if (declared := getattr(function, "__signature__", None)) is not None:  # a client's method, annotated with strings

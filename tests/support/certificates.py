@@ -29,7 +29,7 @@ class ClusterCA:
         return made + key
 
     def contexts(
-        self, name: str, role: Role = "voter", *, by: "ClusterCA | None" = None, later_ms: int = 0
+        self, name: str, role: Role = "voter", *, by: ClusterCA | None = None, later_ms: int = 0
     ) -> TlsContexts:
         """Return TLS contexts that trust this CA and present a certificate issued by `by` (default: this CA)."""
         made = TlsContexts(self.ca)

@@ -98,7 +98,7 @@ async def read_process_from(path: Path) -> host.Process:
     return host.read_process(pid) or host.Process(pid, 0, 0, 0, 0, "X", alive=False)
 
 
-def spawn_unrelated(*argv: str, stdout: Path | None = None) -> "subprocess.Popen[bytes]":
+def spawn_unrelated(*argv: str, stdout: Path | None = None) -> subprocess.Popen[bytes]:
     """Start a process that belongs to no attempt."""
     with (stdout if stdout is not None else Path(os.devnull)).open("wb") as out:
         return subprocess.Popen(argv, stdout=out)

@@ -17,15 +17,13 @@ from datetime import timedelta
 from functools import partial
 from io import StringIO
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
 from fencepost.tls.authority import Authority, new_key_and_csr
 from tests.support import port_reservations
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).parents[2]
 FENCEPOST = [sys.executable, "-m", "fencepost"]
@@ -72,7 +70,7 @@ def _is_free(port: int) -> bool:
         return True
 
 
-def wait_for(description: str, probe: Callable[[], T | None], within_s: float = HANG_S) -> T:
+def wait_for[T](description: str, probe: Callable[[], T | None], within_s: float = HANG_S) -> T:
     """Poll `probe` and return its first truthy result. `description` describes the condition in the timeout error."""
     deadline, delay_s = time.monotonic() + within_s, 0.01
     while True:
@@ -110,7 +108,7 @@ class Cluster:
         done = run("init", str(self.dir), *numbers, *hosts)
         assert done.returncode == 0, done.stderr
 
-    def set_timing(self, *names: str, **seconds: float) -> "Cluster":
+    def set_timing(self, *names: str, **seconds: float) -> Cluster:
         """Replace the `[timing]` table that ends the named files, by default the voters', and return this cluster."""
         table = "".join(f"{key} = {value}\n" for key, value in seconds.items())
         for name in names or self.voters:

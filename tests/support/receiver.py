@@ -70,7 +70,7 @@ class Receiver:
             else:
                 writer.write(self.answer)
                 await writer.drain()
-        except (ConnectionError, asyncio.IncompleteReadError, asyncio.CancelledError):
+        except ConnectionError, asyncio.IncompleteReadError, asyncio.CancelledError:
             pass
         finally:
             writer.close()

@@ -80,7 +80,7 @@ class CrashingLedger(Ledger):
 class FakeWork:
     """A job on the fake engine, which follows the settings in `World`."""
 
-    world: "World"
+    world: World
     key: Key
     receipt: Receipt | None
     stopped: asyncio.Event = field(default_factory=asyncio.Event)
@@ -124,7 +124,7 @@ class FakeWork:
 class FakeWebhookEngine:
     """The fake webhook engine. Deliveries do not survive the worker."""
 
-    world: "World"
+    world: World
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> FakeWork:
         return await self.world.submit(capability, claim)

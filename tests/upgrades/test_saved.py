@@ -118,7 +118,7 @@ def holds(now: Any, then: Any) -> bool:
     if isinstance(then, dict):
         return isinstance(now, dict) and all(name in now and holds(now[name], each) for name, each in then.items())
     if isinstance(then, list):
-        return isinstance(now, list) and len(now) == len(then) and all(map(holds, now, then))
+        return isinstance(now, list) and len(now) == len(then) and all(map(holds, now, then, strict=False))
     return bool(now == then)
 
 

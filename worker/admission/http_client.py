@@ -347,7 +347,7 @@ class _Redirected(Exception):
         self.hint = hint
 
 
-def _decode(url: str, response: Response, decode: Callable[[bytes], T]) -> T:
+def _decode[T](url: str, response: Response, decode: Callable[[bytes], T]) -> T:
     """Decode a 200 response with `decode`; raise `_Redirected` for a 421, and otherwise RequestFailed."""
     try:
         if response.status == _OK:

@@ -124,7 +124,7 @@ class Capacity(NamedTuple):
     update: SlotUpdate
     by_group: Mapping[SlotGroup, int]
 
-    def is_outdated_by(self, later: "Capacity") -> bool:
+    def is_outdated_by(self, later: Capacity) -> bool:
         """Return whether the owner may be withholding work for which `later` has room.
 
         It may reserve a last slot for another namespace, so one free slot is as doubtful as none.

@@ -34,7 +34,7 @@ def _relative_path(run_id: str, attempt: int) -> str:
     try:
         scheduled_ms = int(run_id.replace("-", "")[:_TIMESTAMP_DIGITS], 16)
         day = datetime.fromtimestamp(scheduled_ms / 1000, UTC).date().isoformat()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         day = "undated"
     return f"{day}/{run_id}.{attempt}"
 

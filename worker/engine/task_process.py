@@ -197,7 +197,7 @@ def _call_tracked(
     run: Run,
     folder: Path,
     drain_s: float,
-    loop: "asyncio.AbstractEventLoop | None",
+    loop: asyncio.AbstractEventLoop | None,
     leave_lifespans: Callable[[], None],
 ) -> int:
     from fencepost.worker.engine.isolation import reaped_children  # noqa: PLC0415 - they import asyncio

@@ -27,7 +27,7 @@ class TrackedProcess:
         ancestor: the tracked process whose exit status covers this one. None once it may have been orphaned.
     """
 
-    def __init__(self, pid: int, handle: ProcessHandle | None = None, ancestor: "TrackedProcess | None" = None) -> None:
+    def __init__(self, pid: int, handle: ProcessHandle | None = None, ancestor: TrackedProcess | None = None) -> None:
         found = host.read_process(pid)
         self.key: host.Key = (pid, _UNKNOWN_START) if found is None else found.key
         self.ancestor = ancestor

@@ -66,7 +66,7 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
 
 def try_instances(
     data_dir: Path, *, credential: str, clock: Clock, randomness: Randomness
-) -> Generator[tuple[Ledger, Path] | None, None, None]:
+) -> Generator[tuple[Ledger, Path] | None]:
     """Do the work of `open_instance`, but leave the sleeping to the caller, which may run in simulated time.
 
     Yields None for each wait, and then the result. The caller must then close the generator, which holds locks.
@@ -264,7 +264,7 @@ def _lock_shared_directory(data_dir: Path, mode: int) -> Iterator[bool]:
         yield is_locked
 
 
-def _most_urgent_first(folders: Iterable[Path], clock: Clock) -> Generator[Path | None, None, None]:
+def _most_urgent_first(folders: Iterable[Path], clock: Clock) -> Generator[Path | None]:
     """Yield the directories that a start should try, each during its turn, or None to wait for a borrower.
 
     There may be fewer processes than ledgers, so those with unreported rows come first. The most recently used follow,

@@ -51,7 +51,7 @@ class Host:
     is_confined: bool = False
     container: Container | None = None
 
-    def was_rebooted_since(self, earlier: "Host | None") -> bool:
+    def was_rebooted_since(self, earlier: Host | None) -> bool:
         """Return whether this is the same machine after a reboot, which proves that earlier processes are gone."""
         if earlier is None or self.machine is None:
             return False

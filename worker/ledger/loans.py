@@ -14,7 +14,7 @@ import os
 from collections.abc import Awaitable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 RECALL_CHECK_S: Final = 0.2
 RECALL_TIMEOUT_S: Final = 15.0
@@ -23,8 +23,6 @@ _NS_PER_MS: Final = 1_000_000
 _BORROWED: Final = "borrowed.lock"
 _RECALLED: Final = "recalled.lock"
 _LAST_USED: Final = "last-used"
-
-_T = TypeVar("_T")
 
 
 def mark_borrowed(folder: Path) -> int:
@@ -49,7 +47,7 @@ def recall(folder: Path) -> Iterator[None]:
         yield
 
 
-async def run_until_recalled(folder: Path, work: Awaitable[_T]) -> _T | None:
+async def run_until_recalled[T](folder: Path, work: Awaitable[T]) -> T | None:
     """Return the result of work on a borrowed ledger, or cancel it and return None once the ledger is recalled.
 
     Cancelling is safe at any point: the next process recovers the ledger as it would after a crash.

@@ -84,7 +84,7 @@ class OutputLog:
         for path in sorted(self._cursors.glob("*.json")):
             try:
                 cursor = msgspec.json.decode(path.read_bytes(), type=_Cursor)
-            except (OSError, ValueError, RecursionError, msgspec.MsgspecError):  # power loss can corrupt a cursor
+            except OSError, ValueError, RecursionError, msgspec.MsgspecError:  # power loss can corrupt a cursor
                 self._dropped += 1
                 with suppress(OSError):
                     path.unlink()

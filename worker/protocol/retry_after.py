@@ -36,5 +36,5 @@ def _parse_http_date_ms(text: str) -> int | None:
         found = parsedate_to_datetime(text)
         # HTTP dates are always GMT, but the asctime format names no zone.
         return int((found if found.tzinfo is not None else found.replace(tzinfo=UTC)).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

@@ -44,7 +44,7 @@ def _class_bytes(fields: Mapping[str, str]) -> int:
     for text in fields.values():
         try:
             value = msgspec.json.decode(text)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             raise ValueError("a default is not JSON") from None
         if _is_deeper(value, MAX_DEFAULT_DEPTH):
             raise ValueError(f"a default is nested deeper than {MAX_DEFAULT_DEPTH} levels")

@@ -42,7 +42,7 @@ def is_valid_leaf(leaf: object) -> bool:
         return False
     try:
         msgspec.json.decode("null" if leaf in {OMIT, SEND} else leaf)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from fencepost.cli.output import Part, Table, Warn
 from fencepost.cli.recover import started_dependants
@@ -39,7 +39,7 @@ _DEFINITIONS: Final = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Item(Generic[T]):
+class Item[T]:
     """A row of a question, as it was read.
 
     Attributes:
@@ -113,7 +113,7 @@ class Topic(Protocol[T]):
         """Act on an answer, and return the numbers for which it came too late."""
 
 
-def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
+def ask[T](session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
     """Ask until each of these is answered, left for later or settled by someone else."""
     trial_ids: Sequence[str] = ()
     while numbers:
@@ -129,13 +129,13 @@ def ask(session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
             trial_ids = queued if len(queued) <= MAX_PREVIEWED else ()
 
 
-def _choices_key(item: Item[T]) -> Hashable:
+def _choices_key[T](item: Item[T]) -> Hashable:
     if item.stands_alone:
         return item.number
     return bool(item.obstacle), bool(item.awaits_run), item.canceller, item.is_edited, item.runs_alone, item.is_surplus
 
 
-def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
+def _ask_once[T](session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
     """Return the numbers about which to ask again. `trial` has the runs that the person queued before the rest."""
     dialog, numbers = session.dialog.about(each.subject for each in items), [each.number for each in items]
     choice = _choose(session, dialog, topic, items, trial)
@@ -161,7 +161,7 @@ def _ask_once(session: Session, topic: Topic[T], items: Sequence[Item[T]], trial
     return _leave_for_later(session, topic, items)
 
 
-def _answer(session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[Item[T]], choice: str) -> list[int]:
+def _answer[T](session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[Item[T]], choice: str) -> list[int]:
     """Complete, confirm and send an answer. Return the numbers about which to ask again."""
     if choice == PARTLY:
         advice = topic.describe_partly(items[0])
@@ -194,7 +194,7 @@ def _record_partly(session: Session, dialog: Dialog, name: str, run_id: str) -> 
         dialog.show(Warn(f"Your answer was not recorded, so tell your colleagues. {as_sentence(refusal.summary)}"))
 
 
-def _leave_for_later(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> list[int]:
+def _leave_for_later[T](session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> list[int]:
     session.dialog.show("Left for later.")
     if not session.is_operator:
         session.refer_to_operator()
@@ -203,7 +203,7 @@ def _leave_for_later(session: Session, topic: Topic[T], items: Sequence[Item[T]]
     return []
 
 
-def _choose(
+def _choose[T](
     session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]
 ) -> str:
     """Show the work, and return the answer to the first question."""
@@ -222,17 +222,17 @@ def _choose(
     return dialog.choose(kind, _question(items), choices, screen, headline)
 
 
-def _question(items: Sequence[Item[T]]) -> str:
+def _question[T](items: Sequence[Item[T]]) -> str:
     if items[0].is_surplus:  # "Was it done?" would be answered for the run at the old time
         return "Was this extra run needed?" if len(items) == 1 else f"Were these {_count(items)} extra runs needed?"
     return "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
 
 
-def _count(items: Sequence[Item[T]]) -> int:
+def _count[T](items: Sequence[Item[T]]) -> int:
     return sum(each.count for each in items)
 
 
-def _list(topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Part]:
+def _list[T](topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Part]:
     """Yield the first rows, and then the cautions of all rows, so that no list pushes them off the screen."""
     if len(items) > 1:
         yield from ("", Table(("#", *topic.headings), [(each.number, *each.cells) for each in items[:limit]]))
@@ -249,14 +249,14 @@ def _list(topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Par
         yield Warn(f"- {which}{caution}")
 
 
-def _describe_obstacles(items: Sequence[Item[T]]) -> Iterator[Part]:
+def _describe_obstacles[T](items: Sequence[Item[T]]) -> Iterator[Part]:
     first = items[0]
     yield from first.obstacle
     if any(each.obstacle != first.obstacle for each in items):
         yield f'That is for #{first.number}. Choose "{EACH}" to see the others.'
 
 
-def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dict[str, str]:
+def _choices[T](session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dict[str, str]:
     first, is_group = items[0], len(items) > 1
     choices = {DONE: "all of it was done; record that, and run nothing"}
     is_runnable = not first.obstacle and not first.awaits_run and not (first.runs_alone and is_group)
@@ -275,7 +275,7 @@ def _choices(session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dic
     return choices
 
 
-def _complete_answer(dialog: Dialog, choice: str, items: Sequence[Item[T]]) -> Answer | None:
+def _complete_answer[T](dialog: Dialog, choice: str, items: Sequence[Item[T]]) -> Answer | None:
     """Ask whether cancelled work is wanted, for the definition, and for the reason; None for later."""
     if choice == RUN and (canceller := items[0].canceller):
         wanted = {YES: "run it despite the cancellation", NO: "record it as not needed, and run nothing"}
@@ -298,7 +298,7 @@ def _complete_answer(dialog: Dialog, choice: str, items: Sequence[Item[T]]) -> A
     return Answer(_OUTCOMES.get(choice), because, current=definition == "current")
 
 
-def _confirm(dialog: Dialog, items: Sequence[Item[T]], answer: Answer) -> str:
+def _confirm[T](dialog: Dialog, items: Sequence[Item[T]], answer: Answer) -> str:
     """Return `YES`, `LATER`, or `NO` to go back to the question."""
     count = _count(items)
     if answer.outcome is not None:  # it can be undone
@@ -315,7 +315,7 @@ def _confirm(dialog: Dialog, items: Sequence[Item[T]], answer: Answer) -> str:
     return LATER
 
 
-def _send_if_unchanged(session: Session, topic: Topic[T], shown: Sequence[Item[T]], answer: Answer) -> list[int]:
+def _send_if_unchanged[T](session: Session, topic: Topic[T], shown: Sequence[Item[T]], answer: Answer) -> list[int]:
     """A resolution has no mark, and a mark does not cover every caution, so compare the work itself first."""
     before = {each.number: each for each in shown}
     current = topic.fetch(list(before))
@@ -327,7 +327,7 @@ def _send_if_unchanged(session: Session, topic: Topic[T], shown: Sequence[Item[T
     return [each.number for each in current]
 
 
-def _describe_changes(topic: Topic[T], old: Item[T], new: Item[T]) -> Iterator[str]:
+def _describe_changes[T](topic: Topic[T], old: Item[T], new: Item[T]) -> Iterator[str]:
     if new.version != old.version:
         yield topic.describe_change(old, new)
     yield from (f"New: {caution}" for caution in new.all_cautions if caution not in old.all_cautions)

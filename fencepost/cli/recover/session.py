@@ -161,6 +161,6 @@ class Session:
         """Enclose a request and the `record` of its result, so that no interruption hides it from the summary."""
         try:
             yield
-        except (Uncertain, KeyboardInterrupt):
+        except Uncertain, KeyboardInterrupt:
             self.unconfirmed.append(description)
             raise

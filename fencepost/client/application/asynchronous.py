@@ -4,7 +4,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self, TypeVar
 
 from fencepost.client.aio import run_steps
 from fencepost.client.application.base import BaseClient
@@ -18,19 +18,17 @@ from fencepost.client.messages import Steps
 
 # ruff: noqa: SLF001 - the job handle and these functions are parts of the client
 
-P = ParamSpec("P")
 T = TypeVar("T")
-Handle = TypeVar("Handle")
 
 
-def _method(
+def _method[**P, T](
     operation: Callable[Concatenate[Any, P], Steps[T]],
 ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
     """Return a method that performs an operation's steps."""
     return _submission(operation, lambda _, result: result, "{}")
 
 
-def _submission(
+def _submission[**P, T, Handle](
     operation: Callable[Concatenate[Any, P], Steps[T]], to_handle: Callable[[Any, T], Handle], returns: str
 ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, Handle]]:
     """Like `_method`, and pass the client and the result to `to_handle`."""
@@ -42,7 +40,9 @@ def _submission(
     return describe_as(method, operation, returns)
 
 
-def _listing(operation: Callable[Concatenate[Any, P], Pages[T]]) -> Callable[Concatenate[Any, P], AsyncIterator[T]]:
+def _listing[**P, T](
+    operation: Callable[Concatenate[Any, P], Pages[T]],
+) -> Callable[Concatenate[Any, P], AsyncIterator[T]]:
     """Return a method that iterates over an operation's pages."""
 
     async def method(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, Generic, Self, TypeVar
+from typing import Final, Self
 
 from fencepost.client.application.arguments import Duration, to_seconds
 from fencepost.client.application.call_queue import CallQueues
@@ -30,14 +30,12 @@ from fencepost.config.secret import ClientSecret
 from fencepost.config.secret_source import process_variables
 from fencepost.errors import InputError
 
-Pool = TypeVar("Pool")
-
 DEFAULT_TIMEOUT_S: Final = 30.0
 MAX_IDLE_S: Final = 30.0
 """Older idle connections are not reused, because a server or NAT may be about to drop them."""
 
 
-class BaseClient(ABC, Generic[Pool]):
+class BaseClient[Pool](ABC):
     """A client's addresses, credential and connection pool."""
 
     def __init__(

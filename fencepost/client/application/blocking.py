@@ -5,7 +5,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self, TypeVar
 
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.call_queue import CallQueues
@@ -19,17 +19,15 @@ from fencepost.client.sync import run_steps
 
 # ruff: noqa: SLF001 - the job handle and these functions are parts of the client
 
-P = ParamSpec("P")
 T = TypeVar("T")
-Handle = TypeVar("Handle")
 
 
-def _method(operation: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
+def _method[**P, T](operation: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
     """Return a method that performs an operation's steps."""
     return _submission(operation, lambda _, result: result, "{}")
 
 
-def _submission(
+def _submission[**P, T, Handle](
     operation: Callable[Concatenate[Any, P], Steps[T]], to_handle: Callable[[Any, T], Handle], returns: str
 ) -> Callable[Concatenate[Any, P], Handle]:
     """Like `_method`, and pass the client and the result to `to_handle`."""
@@ -41,7 +39,7 @@ def _submission(
     return describe_as(method, operation, returns)
 
 
-def _listing(operation: Callable[Concatenate[Any, P], Pages[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
+def _listing[**P, T](operation: Callable[Concatenate[Any, P], Pages[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
     """Return a method that iterates over an operation's pages."""
 
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:

@@ -5,7 +5,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from fencepost.client import api
 from fencepost.client.application.arguments import Duration, to_timestamp, to_whole_units
@@ -18,11 +18,9 @@ from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, JobChanged, JobName, RescheduleBody
 
-ClientT = TypeVar("ClientT", bound=BaseClient[Any])
-
 
 @dataclass(frozen=True)
-class BaseJob(Generic[ClientT]):
+class BaseJob[ClientT: BaseClient[Any]]:
     """A job's name, and the result of its submission.
 
     Attributes:

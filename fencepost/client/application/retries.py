@@ -191,11 +191,11 @@ def unsettled(key: str, error: NotDone) -> OutcomeUnknown:
     return OutcomeUnknown(message, key=key, code=error.code, status=error.status)
 
 
-def _decode(call: Call[T], response: Response) -> Result[T]:
+def _decode[T](call: Call[T], response: Response) -> Result[T]:
     """Parse a response and check its type; raises ResponseLost."""
     try:
         result = parse_result(call, response)
         _ = result.value
-    except (ResponseLost, UnexpectedResponse):
+    except ResponseLost, UnexpectedResponse:
         raise ResponseLost("unreadable response; check the URL and the server's version") from None
     return result

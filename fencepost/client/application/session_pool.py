@@ -15,7 +15,7 @@ from fencepost.failover.selector import VoterSelector
 
 _Owner: TypeAlias = tuple[int, asyncio.AbstractEventLoop]
 """A process ID and an event loop."""
-_Lifetime: TypeAlias = AsyncGenerator[aiohttp.ClientSession, None]
+_Lifetime: TypeAlias = AsyncGenerator[aiohttp.ClientSession]
 
 MAX_STOPPED_LOOPS: Final = 8
 """How many event loops that are neither running nor closed keep their connections."""

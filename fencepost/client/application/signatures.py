@@ -3,12 +3,10 @@
 import inspect
 from collections.abc import Callable, Mapping
 from functools import cache, update_wrapper
-from typing import Any, TypeVar, get_args, get_type_hints
-
-F = TypeVar("F", bound=Callable[..., Any])
+from typing import Any, get_args, get_type_hints
 
 
-def describe_as(method: F, operation: Callable[..., object], returns: str = "{}") -> F:
+def describe_as[F: Callable[..., Any]](method: F, operation: Callable[..., object], returns: str = "{}") -> F:
     """Make `help`, interactive shells and `mock.create_autospec` see every argument of the operation.
 
     Args:

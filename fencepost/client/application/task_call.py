@@ -4,14 +4,12 @@ import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Concatenate, ParamSpec, overload
+from typing import Concatenate, overload
 
 from fencepost.worker.run_parameter import task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
 from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
 from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning, task_warnings
-
-P = ParamSpec("P")
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,9 +22,9 @@ class TaskCall:
 
 
 @overload
-def call(task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
+def call[**P](task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
 @overload
-def call(task: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
+def call[**P](task: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
 def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
     """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is called.
 

@@ -51,7 +51,7 @@ class Sessions:
 
     mono_s: Callable[[], float]
     token_hex: Callable[[int], str]
-    _by_digest: "OrderedDict[bytes, Session]" = field(default_factory=OrderedDict)
+    _by_digest: OrderedDict[bytes, Session] = field(default_factory=OrderedDict)
 
     def create(self, session: Session, cookie: str | None = None) -> str:
         """Store a session and return its cookie, evicting the least recently used beyond `MAX_SESSIONS`.

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from msgspec import UNSET, UnsetType
 
@@ -50,8 +50,6 @@ from fencepost.models.status.cluster import (
     WorkerBody,
 )
 
-B = TypeVar("B")
-T = TypeVar("T")
 Form: TypeAlias = Mapping[str, str]
 DialogData: TypeAlias = Mapping[str, object]
 
@@ -61,7 +59,7 @@ _NO_OTHER_RUNS: Final[DialogData] = {"parameters": (), "awaited": None, "doubted
 
 
 @dataclass(frozen=True)
-class Action(Generic[B, T]):
+class Action[B, T]:
     """A change offered at `act/NAME`, confirmed in the template `actions/NAME.html`.
 
     Attributes:

@@ -101,7 +101,7 @@ class _TaskDebugger(pdb.Pdb):
     """A debugger on `dev`'s terminal. `install_debugger` sets the class's attributes."""
 
     terminal: ClassVar[SharedTerminal]
-    on_pause: ClassVar["staticmethod[[Run], None]"]
+    on_pause: ClassVar[staticmethod[[Run], None]]
     worker_pid: ClassVar[int]
 
     def __init__(self, *, skip: Iterable[str] | None = None, readrc: bool = True, **_: object) -> None:

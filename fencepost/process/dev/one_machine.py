@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from fencepost.client.sync import RetryPolicy, http_client
@@ -74,8 +74,6 @@ _SLOW_WORKER: Final = "the worker has not connected yet; an import or a lifespan
 _OFF_LINUX: Final = (
     "warning: commands and process isolation need Linux; here, commands stay Pending and isolated tasks run in process"
 )
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -215,7 +213,7 @@ def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], sto
             return
 
 
-def _supervise_during(
+def _supervise_during[T](
     background: DaemonThread, processes: Collection[SupervisedProcess], stopping: Event, call: Callable[[], T]
 ) -> T | None:
     """Run a call in a thread, restarting exited processes meanwhile; return its result, None on shutdown."""
@@ -412,7 +410,7 @@ def _supervise_processes(
 def _stop_dev(
     folder: Path,
     started: dict[str, SupervisedProcess],
-    worker_stop: "WorkerStop",
+    worker_stop: WorkerStop,
     terminal: DevTerminal,
     stop: _StopRequest,
 ) -> None:
@@ -453,7 +451,7 @@ def _fetch_sign_in_link(console: str, config: ClientConfig, sleep: Callable[[flo
             if response.status != http.client.SERVICE_UNAVAILABLE:
                 return console + response.read().decode() if response.status == http.client.OK else None
             sleep(LINK_RETRY_S)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             sleep(LINK_RETRY_S)
         finally:
             connection.close()

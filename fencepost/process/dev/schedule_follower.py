@@ -90,7 +90,7 @@ def _file_version(file: Path) -> tuple[int, ...] | None:
     """Return a value that changes whenever the file is saved; None if it does not exist."""
     try:
         stat = file.stat()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return stat.st_mtime_ns, stat.st_size, stat.st_ino
 

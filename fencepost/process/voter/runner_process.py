@@ -198,7 +198,7 @@ def _build_management(
     relay: LeaderRelay,
     credentials: FileCredentials,
     addresses: AddressBook,
-    tls: "VoterTls | None",
+    tls: VoterTls | None,
     consoles: ConsoleWatch,
     clock: Clock,
 ) -> Management:
@@ -290,7 +290,7 @@ def _open_invitations(
     )
 
 
-def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: "VoterTls | None") -> JoinConfig:
+def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: VoterTls | None) -> JoinConfig:
     """Return the admission URLs, CA and certificate issuer for joining hosts; only URLs without admission TLS."""
     if config.balancer_url is not None:
         admission_urls = [config.balancer_url]
@@ -308,7 +308,7 @@ def _served_routes(
     invitations: VoterInvitations,
     credentials: FileCredentials,
     refusals: RefusalAuditor,
-    tls: "VoterTls | None",
+    tls: VoterTls | None,
 ) -> _Served:
     relayed = relay_handler(management, credentials.callers, refusals.note)
     renewal_route = certificate_route(tls)
@@ -352,7 +352,7 @@ def _build_listeners(
     refusals: RefusalAuditor,
     admission: Admission,
     pool: ConnectionPool,
-    tls: "VoterTls | None",
+    tls: VoterTls | None,
 ) -> list[Listener]:
     """Build, without starting, a listener for each bound socket, with its routes, credentials, limits and TLS."""
     relayed_limits = Limits(requests_per_caller=DEFAULT_LIMITS.requests)  # all voters have one credential
@@ -380,7 +380,7 @@ def _build_listeners(
     ]
 
 
-def _tls_contexts(config: NodeConfig, tls: "VoterTls | None") -> dict[str, ssl.SSLContext]:
+def _tls_contexts(config: NodeConfig, tls: VoterTls | None) -> dict[str, ssl.SSLContext]:
     """Return the TLS context of each listener, by name. Omitted listeners use plain HTTP."""
     if config.tls is None or tls is None:
         return {}
@@ -398,7 +398,7 @@ async def _run_components(
     watch: OwnerWatch,
     listeners: Sequence[Listener],
     stdin: CommandInput | None,
-    tls: "VoterTls | None",
+    tls: VoterTls | None,
 ) -> None:
     """Start all components and listeners, and run until SIGTERM or SIGINT; then give up ownership and stop them.
 

@@ -65,7 +65,7 @@ def root_warnings(config: WorkerConfig, worker_uid: int, *, has_tasks: bool) -> 
 def _uid_of(user: str, setting: str) -> int:
     try:
         return pwd.getpwnam(user).pw_uid
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise Unfit(f"{setting}, but there is no such user on this host; create or remove it") from None
 
 

@@ -138,7 +138,7 @@ def _load_settings(path: Path | None) -> WorkerConfig:
     return settings
 
 
-async def _wait_drained(worker_task: "asyncio.Task[None]") -> None:
+async def _wait_drained(worker_task: asyncio.Task[None]) -> None:
     """Wait for the worker to drain. Cancelling this, as a second Ctrl-C does, abandons its tasks like a crash."""
     try:
         await asyncio.wait([worker_task])
@@ -152,7 +152,7 @@ def _report_failure(
     stop_requested: asyncio.Event,
     lifespans: Lifespans,
     on_failure: Callable[[BaseException], None],
-    worker_task: "asyncio.Task[None]",
+    worker_task: asyncio.Task[None],
 ) -> None:
     """If the finished worker task failed, or stopped without a request, log that and call `on_failure`."""
     error = None if worker_task.cancelled() else worker_task.exception()

@@ -102,7 +102,7 @@ def extend_stop_timeout(environ: Mapping[str, str], timing: Timing) -> float:
 
 
 def drain_for_signal(
-    worker: "Worker", environ: Mapping[str, str], timing: Timing, scope: Stopping, elapsed_s: float = 0.0
+    worker: Worker, environ: Mapping[str, str], timing: Timing, scope: Stopping, elapsed_s: float = 0.0
 ) -> None:
     """Start the drain for a stop signal that arrived `elapsed_s` ago."""
     if is_host_shutting_down(environ):

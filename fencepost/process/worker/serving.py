@@ -27,7 +27,7 @@ _before_exit: Final = getattr(threading, "_register_atexit", atexit.register)
 
 def serving(
     config: str | Path | None = None, *, on_failure: Callable[[BaseException], object] | None = None
-) -> "EmbeddedWorker":
+) -> EmbeddedWorker:
     """Return a worker for this application's tasks. Run it with `async with`, `with` or `start()`.
 
     Any number of processes can share one configuration; each becomes a separate worker.

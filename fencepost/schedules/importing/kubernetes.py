@@ -164,7 +164,7 @@ def _secret_keys(document: dict[str, Any], defaults: Defaults) -> Iterator[Secre
     """Yield the Secret keys that a valid CronJob's first container reads into variables."""
     try:
         cronjob = msgspec.convert(document, _CronJob)
-    except (msgspec.ValidationError, UnicodeEncodeError):
+    except msgspec.ValidationError, UnicodeEncodeError:
         return
     for variable in cronjob.spec.job_template.spec.template.spec.containers[0].env or []:
         if variable.value_from and variable.value_from.secret_key_ref:

@@ -126,7 +126,7 @@ def _note_repeats(jobs: Iterable[Job | Rejected]) -> None:
         first_origins.setdefault(definition, job.origin)
 
 
-def _render_job(job: Job, names: "_Names", secrets: SecretVariables, now_ms: int, defaults: Defaults) -> str:
+def _render_job(job: Job, names: _Names, secrets: SecretVariables, now_ms: int, defaults: Defaults) -> str:
     """Name and validate a job, and return its TOML below its review notes, commented out if it has blockers.
 
     Applies the default pool and shadow mode. A validation error or an inactive `after` job adds a blocker.

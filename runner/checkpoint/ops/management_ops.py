@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec import UNSET, Struct, UnsetType, field
 
@@ -11,9 +11,6 @@ from fencepost.models.rerun.marks import Mark
 from fencepost.models.runs import CANCEL_RUN, RETRY_NOW
 from fencepost.models.status.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, UNDRAIN, UNFREEZE
 from fencepost.runner.schedule_spec import Missed
-
-B = TypeVar("B")
-Op_co = TypeVar("Op_co", covariant=True)
 
 
 class Operation(Struct, frozen=True):
@@ -35,7 +32,7 @@ class Operation(Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class DeclaredRoute(Generic[B, Op_co]):
+class DeclaredRoute[B, Op_co]:
     """A mutation whose request body maps directly to an operation. `management.api.declared` serves it."""
 
     mutation: Mutation[B, Any]

@@ -243,7 +243,7 @@ class Facts(Struct, frozen=True, gc=False):
     idempotent: bool = False
     is_interruption: bool = False
     awaited: bool = False
-    endpoint: "Reason | None" = None
+    endpoint: Reason | None = None
     version: int = VERSION
 
 

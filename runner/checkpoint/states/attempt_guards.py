@@ -26,7 +26,7 @@ Terms:
 """
 
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec import UNSET, Struct
 
@@ -58,10 +58,8 @@ _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
 _OBSERVATIONS: Final = (Accept, Finish, ConfirmStopped, Quiet)
 """The reports that describe the work itself, rather than the worker that follows it."""
 
-_CommandT = TypeVar("_CommandT")
 
-
-class Request(Struct, Generic[_CommandT], frozen=True, gc=False):
+class Request[CommandT](Struct, frozen=True, gc=False):
     """A command, with everything that its guards may read.
 
     Attributes:
@@ -70,7 +68,7 @@ class Request(Struct, Generic[_CommandT], frozen=True, gc=False):
     """
 
     attempt: Attempt
-    command: _CommandT
+    command: CommandT
     facts: Facts
     now_ms: int
 

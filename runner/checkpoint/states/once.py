@@ -211,7 +211,7 @@ class Holding(NamedTuple):
             return "held"
         return "possibly_held" if any(record.role == "possible" for record in self.records) else "free"
 
-    def without(self, run: Run) -> "Holding":
+    def without(self, run: Run) -> Holding:
         return Holding([record for record in self.records if record.ref != ref_of(run)])
 
     def blocks(self, force: Force | None = None) -> bool:

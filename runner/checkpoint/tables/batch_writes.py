@@ -13,12 +13,10 @@ from enum import EnumType
 from functools import lru_cache
 from itertools import chain, compress, repeat
 from operator import attrgetter, is_not, ne
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import astuple, fields
-
-T = TypeVar("T", bound=Struct)
 
 _STATEMENTS_KEPT: Final = 256
 _ROWS_PER_STATEMENT: Final = (100, 20, 16, 12, 8, 4, 2, 1)
@@ -55,7 +53,7 @@ def _with_placeholders(template: str, rows: int, columns: int) -> str:
     return template.format(rows=", ".join([row] * rows))
 
 
-class TableWriter(Generic[T]):
+class TableWriter[T: Struct]:
     """Writes records to a table whose columns have their fields' encoded names. Nullable columns must have no default."""
 
     def __init__(
@@ -88,7 +86,7 @@ class TableWriter(Generic[T]):
         """Write the mutable fields that differ within each pair of a stored record and its new version."""
         groups: dict[_Mask, list[T]] = defaultdict(list)
         for stored, record in changes:
-            groups[tuple(map(ne, astuple(stored), astuple(record)))].append(record)
+            groups[tuple(map(ne, astuple(stored), astuple(record), strict=False))].append(record)
         for mask, group in groups.items():
             self._write_selected(db, mask, group)
 

@@ -51,7 +51,7 @@ class CachedRows:
         self.schedules.pop(schedule_id, None)
         self.queue_counts.pop(schedule_id, None)
 
-    def trimmed(self, max_runs: int) -> "CachedRows":
+    def trimmed(self, max_runs: int) -> CachedRows:
         """Return only the rows that commands need soonest: running runs, the oldest Pending ones, and their schedules."""
         unfinished = (run for run in self.runs.values() if run.ended_ms is None)
         kept = CachedRows(self.head, pools=self.pools)

@@ -47,7 +47,7 @@ class Scan:
     ranges: Sequence[IndexRange]
     is_ordered: bool
 
-    def including(self, ranges: Sequence[IndexRange]) -> "Scan":
+    def including(self, ranges: Sequence[IndexRange]) -> Scan:
         return Scan([*self.ranges, *ranges], self.is_ordered)
 
 

@@ -28,7 +28,7 @@ AFTER_ALL: Final = "\U0010ffff"
 """Sorts after every name and ID."""
 
 
-def advance(search: Sliced[T], db: sqlite3.Connection | None) -> tuple[T] | Pause:
+def advance[T](search: Sliced[T], db: sqlite3.Connection | None) -> tuple[T] | Pause:
     """Start a search if `db` is None, or else run its next slice. Return what it yields, or `(result,)` at its end."""
     try:
         pause: Pause = next(search) if db is None else search.send(db)
@@ -37,7 +37,7 @@ def advance(search: Sliced[T], db: sqlite3.Connection | None) -> tuple[T] | Paus
     return pause
 
 
-def complete(db: sqlite3.Connection, search: Sliced[T]) -> T:
+def complete[T](db: sqlite3.Connection, search: Sliced[T]) -> T:
     """Read all slices at once. A running voter must use `Reader.scan` instead."""
     result = advance(search, None)
     while not isinstance(result, tuple):
@@ -45,7 +45,7 @@ def complete(db: sqlite3.Connection, search: Sliced[T]) -> T:
     return result[0]
 
 
-def fastest(first: Sliced[T], second: Sliced[T]) -> Sliced[T]:
+def fastest[T](first: Sliced[T], second: Sliced[T]) -> Sliced[T]:
     """Alternate between two searches for the same result, until one finishes. Which has fewer rows need not be known."""
     result = advance(first, None) or advance(second, None)
     while not isinstance(result, tuple):
@@ -55,7 +55,7 @@ def fastest(first: Sliced[T], second: Sliced[T]) -> Sliced[T]:
     return result[0]
 
 
-def batches(items: Iterable[T], size: int = SLICE_ROWS) -> Iterator[list[T]]:
+def batches[T](items: Iterable[T], size: int = SLICE_ROWS) -> Iterator[list[T]]:
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch

@@ -123,7 +123,7 @@ class Commit:
         """Return whether this command's cluster version has a behavior."""
         return feature.is_in(self.version)
 
-    def compute_once(self, op: Apply, compute: "Callable[[Commit, Apply], T]") -> T:
+    def compute_once(self, op: Apply, compute: Callable[[Commit, Apply], T]) -> T:
         """Return `compute(self, op)`, which an apply's scope check and its handler share. Only the last is kept."""
         if self._computed is None or self._computed[0] is not op:
             self._computed = op, compute(self, op)

@@ -1,7 +1,6 @@
 """Puts an operation through the checks of the owner and the state machine, without applying it."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.auth import Principal
@@ -13,11 +12,10 @@ from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.owner.op_queue import checked_size
 from fencepost.runner.owner.proposer import version_error
 
-T = TypeVar("T")
-Change = TypeVar("Change", bound=Op)
 
-
-def dry_run(commit: Commit, op: Change, principal: Principal, check: Callable[[Commit, Change], T | OpResult]) -> T:
+def dry_run[Change: Op, T](
+    commit: Commit, op: Change, principal: Principal, check: Callable[[Commit, Change], T | OpResult]
+) -> T:
     """Return the result of `check`, the read-only part of the operation's handler, or raise the change's `Problem`."""
     try:
         checked_size(op)

@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from fencepost.runner.checkpoint.tables.runs.selection import Selection
 from fencepost.runner.checkpoint.tables.slices import Sliced
@@ -15,12 +15,9 @@ MAX_SEARCHES: Final = 10
 ROWS_PER_STEP: Final = 50
 """Most rows take microseconds, but any may be outstanding, and its advice takes about a millisecond."""
 
-R = TypeVar("R")
-C = TypeVar("C")
-
 
 @dataclass(frozen=True)
-class PageSearch(Generic[R, C]):
+class PageSearch[R, C]:
     """The search for one page.
 
     Attributes:

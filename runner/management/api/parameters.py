@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -26,10 +26,6 @@ DECODING_ERRORS: Final = (msgspec.MsgspecError, RecursionError, UnicodeDecodeErr
 BECAUSE: Final = "because"
 """The parameter with the caller's reason, which every change accepts."""
 TIMESTAMP_HINT: Final = "write 2026-12-01T10:00:00Z"
-B = TypeVar("B")
-Q = TypeVar("Q", bound=msgspec.Struct)
-N = TypeVar("N", bound=ScheduleName)
-M = TypeVar("M")
 
 
 @cache
@@ -42,7 +38,7 @@ def query_schema(model: type) -> dict[str, dict[str, Any]]:
     return schemas
 
 
-def decode_query(request: Request, model: type[Q]) -> Q:
+def decode_query[Q: msgspec.Struct](request: Request, model: type[Q]) -> Q:
     """Decode the query as `model`; raise a 400 for an unknown, missing or invalid parameter.
 
     A POST may always have `because`.
@@ -83,7 +79,7 @@ def _parse_value(name: str, text: str, schema: Mapping[str, Any]) -> object:
     return text
 
 
-def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] | None = None) -> B:
+def decode_body[B](request: Request, model: type[B], decode: Callable[[bytes], B] | None = None) -> B:
     """Decode a JSON body as `model`, or with `decode`; raise 415 for another content type, 400 if invalid."""
     if request.content_type not in {"", "application/json"}:
         raise Problem(415, "Unsupported Media Type", "Send the body as application/json.", "not_done")
@@ -153,7 +149,7 @@ def resolve_relative_times(request: Request, model: type, now_ms: int) -> Reques
     return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
-def parse_before(text: str | None, parse: Callable[[str], M], parameter: str = "before") -> M | None:
+def parse_before[M](text: str | None, parse: Callable[[str], M], parameter: str = "before") -> M | None:
     """Parse an optional cursor with `parse`, or raise a 400."""
     if text is None:
         return None
@@ -169,13 +165,13 @@ def bad_request(detail: str) -> Problem:
     return Problem(400, "Bad Request", detail, "not_done")
 
 
-def body_without_query(request: Request, model: type[B]) -> B:
+def body_without_query[B](request: Request, model: type[B]) -> B:
     """Decode a JSON body; raise `Problem` if it is invalid or the query has anything but a POST's `because`."""
     decode_query(request, NoQuery)
     return decode_body(request, model)
 
 
-def namespaced_body(request: Request, model: type[N]) -> N:
+def namespaced_body[N: ScheduleName](request: Request, model: type[N]) -> N:
     """Decode a body that names a schedule or endpoint; 403 if it is outside the caller's namespaces."""
     body = body_without_query(request, model)
     require_access(request.principal, body.namespace)

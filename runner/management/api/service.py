@@ -226,7 +226,7 @@ class Management:
         try:
             async with asyncio.timeout(BARRIER_TIMEOUT_S):
                 await self.node.read_barrier()
-        except (NotApplied, OutcomeUnknown, TimeoutError):
+        except NotApplied, OutcomeUnknown, TimeoutError:
             return False
         return True
 
@@ -237,7 +237,7 @@ class Management:
             return None
         try:
             reply = await self.relay.relay(owner, _relay_request(request))
-        except (Unreachable, ReplyLost):
+        except Unreachable, ReplyLost:
             return None
         return None if reply.status == UNAVAILABLE else reply
 

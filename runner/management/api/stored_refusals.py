@@ -29,6 +29,6 @@ async def store_refusal(voter: Voter, operation: Operation, problem: Problem) ->
         return None
     try:
         result = await voter.owner.submit(Refuse(operation, problem.code, problem.body().decode()))
-    except (NotApplied, OutcomeUnknown):
+    except NotApplied, OutcomeUnknown:
         return None
     return result if result.kind == "refused" else None

@@ -83,7 +83,7 @@ def _body_fields(body: str) -> set[str]:
     """Return the top-level keys of a request body; raise `InvalidDefinition` unless it is a JSON object."""
     try:
         return set(msgspec.json.decode(body, type=dict[str, msgspec.Raw]))
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise InvalidDefinition(
             ("params",), "requires a request body that is a JSON object, and so cannot use GET"
         ) from None

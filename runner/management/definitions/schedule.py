@@ -186,7 +186,7 @@ def _check_secret_fields(target: WebhookTarget) -> None:
         return
     try:
         msgspec.json.decode("" if target.method == "GET" else target.body, type=dict[str, msgspec.Raw])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise InvalidDefinition(("webhook", "secret_fields"), "requires a request body that is a JSON object") from None
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import date, time
 from functools import cache, reduce
 from operator import getitem
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 from msgspec import Struct, inspect
@@ -35,7 +35,6 @@ _MAY_BE_ZERO: Final = frozenset({"backoff_ms", "jitter_ms", "max_ms"})
 _COMMAND_HINT: Final = 'write command.shell = "…" for a shell command line, or command.argv = ["program", "argument"]'
 
 Keys = tuple[str | int, ...]
-Body = TypeVar("Body", bound=Struct)
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +155,7 @@ def decode_apply(raw: bytes) -> ApplyBody:
     return decode_any_spelling(raw, ApplyBody)
 
 
-def decode_any_spelling(raw: bytes, struct: type[Body]) -> Body:
+def decode_any_spelling[Body: Struct](raw: bytes, struct: type[Body]) -> Body:
     """Decode JSON that may use the keys and durations of schedule files; raises like `msgspec.json.decode`."""
     try:
         return msgspec.json.decode(raw, type=struct)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from difflib import get_close_matches
 from functools import partial
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from msgspec import UNSET
 
@@ -30,7 +30,6 @@ SHOWN_CHARS: Final = 60
 
 _CALENDAR_KEYS: Final = ("timezone", "start", "end", "exclude", "shift", "dst_gap", "dst_fold", "jitter_ms")
 
-T = TypeVar("T")
 Keys = tuple[str | int, ...]
 SimpleTrigger = Cron | Every | At
 
@@ -231,7 +230,7 @@ def _parse_calendar_entry(index: int, position: int, text: str) -> DateRange:
     return found
 
 
-def _with_key_path(keys: Keys, check: Callable[[], T]) -> T:
+def _with_key_path[T](keys: Keys, check: Callable[[], T]) -> T:
     """Return `check()`, converting `BadExpression` to InvalidDefinition at `keys`, or at `timezone` if it is wrong."""
     try:
         return check()

@@ -24,7 +24,7 @@ class Footprint:
     exclusive: frozenset[Hashable]
     shared: frozenset[Hashable] = frozenset()
 
-    def conflicts_with(self, other: "Footprint") -> bool:
+    def conflicts_with(self, other: Footprint) -> bool:
         return bool(self.exclusive & other.exclusive or self.exclusive & other.shared or self.shared & other.exclusive)
 
 

@@ -5,7 +5,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -73,13 +73,11 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 SLICE: Final = 50
 """Schedules checked against the stored state between yields to the event loop."""
 
-T = TypeVar("T")
-
 
 ReadState: TypeAlias = Callable[[sqlite3.Connection], State]
 
 
-class Check(NamedTuple, Generic[T]):
+class Check[T](NamedTuple):
     """A check's function for a first try, and for a retry, which sees the state that the first try has left."""
 
     first_try: T
@@ -181,7 +179,7 @@ def _is_gap_after_upstream(finding: Finding) -> bool:
     return finding.code is Code.SKIPPED_PERIOD and finding.caution is not None and finding.caution.other is not None
 
 
-def _select(checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
+def _select[T](checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
     functions = (each.retry if request.is_retry else each.first_try for each in checks)
     return [function for function in functions if function is not None]
 
@@ -340,7 +338,7 @@ def _weigh_by_work(report: Report, read_state: ReadState) -> Sliced[None]:
             report.findings[index] = stakes.weigh(context, report.findings[index], report.served)
 
 
-def _read_in_slices(
+def _read_in_slices[T](
     context: Context,
     read_state: ReadState,
     specs: Sequence[ScheduleSpec],

@@ -38,7 +38,7 @@ def verify(body: bytes, headers: Mapping[str, str], secrets: str | Sequence[str]
         signer = Webhook(secret)
         try:
             signer.verify(body, found, json_parse=False)
-        except (WebhookVerificationError, ValueError):  # a malformed header raises ValueError
+        except WebhookVerificationError, ValueError:  # a malformed header raises ValueError
             continue
         key = found["webhook-id"]  # the only copy of the key that the signature covers
         if _KEY.fullmatch(key):
@@ -69,8 +69,8 @@ def once(connection: Any, key: str) -> bool:
 
 def _is_transaction(connection: Any) -> bool:
     """Return whether the next statement runs in a transaction, explicit or begun by the driver."""
-    if hasattr(connection, "in_transaction"):  # sqlite3, which gained `autocommit` in Python 3.12
-        autocommit = getattr(connection, "autocommit", -1)
+    if hasattr(connection, "in_transaction"):  # sqlite3
+        autocommit = connection.autocommit
         begins = connection.isolation_level is not None if autocommit == -1 else not autocommit
         return bool(connection.in_transaction or begins)
     return not connection.autocommit or connection.info.transaction_status != 0  # 0 is psycopg's IDLE

@@ -66,7 +66,7 @@ class State(NamedTuple):
     missed_day: int | None = None
     is_paused: bool = False
     is_restored: bool = False
-    backup: "State | None" = None
+    backup: State | None = None
 
     @property
     def has_coming_run(self):

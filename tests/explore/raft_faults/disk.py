@@ -91,7 +91,7 @@ class Connection(CrashingConnection):
     def __init__(
         self,
         db: sqlite3.Connection,
-        disk: "Disk",
+        disk: Disk,
         name: str,
         point: Callable[[], None],
         has_space: Callable[[], bool],
@@ -129,7 +129,7 @@ class Connection(CrashingConnection):
 class Flush(WalFlush):
     """The real flush of raft.db's WAL, with a crash point before and after it."""
 
-    def __init__(self, path: Path, disk: "Disk", point: Callable[[], None]) -> None:
+    def __init__(self, path: Path, disk: Disk, point: Callable[[], None]) -> None:
         super().__init__(path)
         self._disk, self._point = disk, point
 
@@ -145,7 +145,7 @@ class Checkpoint(CheckpointStore):
 
     def __init__(
         self,
-        disk: "Disk",
+        disk: Disk,
         identity: Identity,
         machine: StateMachine,
         log_start: int,

@@ -13,15 +13,15 @@ class Host(Protocol):
 
     disk_id: str
 
-    def connected(self, link: "End") -> None: ...
-    def received(self, link: "End", frame: bytes) -> None: ...
-    def disconnected(self, link: "End") -> None: ...
+    def connected(self, link: End) -> None: ...
+    def received(self, link: End, frame: bytes) -> None: ...
+    def disconnected(self, link: End) -> None: ...
 
 
 class End:
     """One end of one connection."""
 
-    def __init__(self, network: "Network", owner: str, peer: str, session: str, disk_id: str) -> None:
+    def __init__(self, network: Network, owner: str, peer: str, session: str, disk_id: str) -> None:
         self._network, self.owner, self._peer, self._session = network, owner, peer, session
         self._disk_id = disk_id
         self.closed = ""  # why the owner ended it

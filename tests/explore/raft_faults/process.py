@@ -35,7 +35,7 @@ class Killed(BaseException):
 class VirtualClock:
     """One host's clocks: an offset of its own on the world's time; its wall clock may step."""
 
-    def __init__(self, world: "World", name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self._world, self._name, self._offset_s = world, name, world.offsets[name]
 
     def mono_s(self) -> float:
@@ -48,7 +48,7 @@ class VirtualClock:
 class Process:
     """One incarnation of a voter."""
 
-    def __init__(self, world: "World", name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self.name, self._world = name, world
         self.crash_countdown: int | None = None  # crash points left before it is killed
         self.disk_error_countdown: int | None = None  # disk operations left before an I/O error

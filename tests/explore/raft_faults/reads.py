@@ -27,7 +27,7 @@ class Read:
 
 
 class Reads:
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._returned: set[str] = set()
         self._confirmed: list[Read] = []

@@ -12,7 +12,7 @@ invariants, so these are checked instead (runner/FAILOVER.md, Rollback detection
 from collections.abc import Coroutine, Iterable, Iterator
 from random import Random
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -36,7 +36,6 @@ from tests.explore.search.checkpoint import CLUSTER
 from tests.explore.search.state import NONE, State
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, incarnation_index
 
-T = TypeVar("T")
 KEY = b"cluster token"
 _CLOCK = SimpleNamespace(mono_s=lambda: 0.0)
 
@@ -180,7 +179,7 @@ class _WorkerPorts:
         return to_answers(results, refused="denied").items
 
 
-def _run(coroutine: Coroutine[Any, Any, T]) -> T:
+def _run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that never suspends."""
     try:
         coroutine.send(None)

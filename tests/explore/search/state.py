@@ -159,17 +159,17 @@ class State(NamedTuple):
     def remaining(self, what: str) -> int:
         return self.budget[BUDGETS.index(what)]
 
-    def spend(self, what: str) -> "State | None":
+    def spend(self, what: str) -> State | None:
         """Return the state with one less of a budget, or None if nothing of it is left."""
         at = BUDGETS.index(what)
         if self.budget[at] == 0:
             return None
         return self._replace(budget=(*self.budget[:at], self.budget[at] - 1, *self.budget[at + 1 :]))
 
-    def with_task(self, at: int, task: Task) -> "State":
+    def with_task(self, at: int, task: Task) -> State:
         return self._replace(tasks=(*self.tasks[:at], task, *self.tasks[at + 1 :]))
 
-    def with_incarnation(self, at: int, incarnation: Incarnation) -> "State":
+    def with_incarnation(self, at: int, incarnation: Incarnation) -> State:
         return self._replace(incarnations=(*self.incarnations[:at], incarnation, *self.incarnations[at + 1 :]))
 
 

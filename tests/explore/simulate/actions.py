@@ -21,7 +21,7 @@ _WATCH_S = 0.005
 class ActionRunner:
     """Dispatches actions to the fault injector and the simulated operators."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._desk = world.network.hosts["desk"].lifetime = Lifetime("desk")
         self.faults, self.operators = faults, operators = Faults(world), Operators(world, self._desk)

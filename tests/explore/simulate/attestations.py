@@ -23,7 +23,7 @@ class AttestationChecker:
         hosts: the hosts attested as lost.
     """
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._polled_s: dict[Key, float] = {}  # when a poll last showed an owner that the job was alive
         self._cleared_s: dict[Key, float] = {}  # when that evidence was last retracted or overridden

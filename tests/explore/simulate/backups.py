@@ -37,13 +37,13 @@ def rows_of(db: sqlite3.Connection) -> Rows:
 class Backups:
     """Takes and checks backups; `taken` lists them oldest first."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.taken: list[Backup] = []
         self._tables: dict[tuple[str, int], Rows] = {}
         self._open: list[BinaryIO] = []
 
-    def on_copy_started(self, voter: str, checkpoint: CheckpointStore, job: "Future[OpenCopy]") -> None:
+    def on_copy_started(self, voter: str, checkpoint: CheckpointStore, job: Future[OpenCopy]) -> None:
         """Snapshot a voter's tables as it starts a copy, and check that they hold all its applied entries."""
         with closing(open_reader(checkpoint.path)) as db:
             (index,) = db.execute("SELECT applied_index FROM cluster_applied").fetchone()
@@ -52,7 +52,7 @@ class Backups:
         self._world.generations.snapshot_checker(voter, index)
         job.add_done_callback(self._track_file)
 
-    def _track_file(self, job: "Future[OpenCopy]") -> None:
+    def _track_file(self, job: Future[OpenCopy]) -> None:
         """Remember a successful copy's open file, for `close`."""
         if not job.cancelled() and job.exception() is None:
             self._open.append(job.result().file)

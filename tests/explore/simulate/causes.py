@@ -18,7 +18,7 @@ class CauseChecker:
         reruns: IDs of runs that were reopened after finishing.
     """
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.reruns: set[str] = set()
 

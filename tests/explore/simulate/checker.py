@@ -43,7 +43,7 @@ MAY_BE_SUBMITTED = frozenset({"Admitted", "Cancelling", "Unknown"})
 class Checker:
     """Receives the simulation's events, passes them to the specialized checkers and collects `violations`."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self.version = 0  # of the latest command
         self._world = world
         self.violations: list[str] = []
@@ -193,7 +193,7 @@ class Checker:
 
     # ---- answers
 
-    def admission_answered(self, voter: "Voter", principal: Principal, call: Request, reply: Reply) -> None:
+    def admission_answered(self, voter: Voter, principal: Principal, call: Request, reply: Reply) -> None:
         """Record a successful response to a worker, and check its permits, fences and acknowledgements against the rows."""
         if reply.status != 200:
             return
@@ -228,7 +228,7 @@ class Checker:
 
     # ---- what voters apply
 
-    def applied(self, voter: "Voter", entry: Entry, result: object) -> None:
+    def applied(self, voter: Voter, entry: Entry, result: object) -> None:
         """Compare a voter's digest at an applied entry. If it is the first to apply it, record and check the command."""
         self.report_all(
             "voters", promises.check_digests(self.digests, voter.name, entry.index, voter.checkpoint.digest)
@@ -240,7 +240,7 @@ class Checker:
             self.commands.append(as_current_version(entry.command[1:]))
             self._check_command(voter, msgspec.msgpack.decode(entry.command[1:]), msgspec.to_builtins(result))
 
-    def _check_command(self, voter: "Voter", command: dict[str, Any], result: dict[str, Any]) -> None:
+    def _check_command(self, voter: Voter, command: dict[str, Any], result: dict[str, Any]) -> None:
         """Check a command's compare-and-set verdict, and pass its changed rows and results to the other checkers."""
         head, self.version = self.rows.head, command["version"]
         fits = (command["expect_epoch"], command["expect_revision"]) == (head["epoch"], head["revision"])

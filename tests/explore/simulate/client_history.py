@@ -121,7 +121,7 @@ class Pending:
 class ClientHistory:
     """The histories of one scenario."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._permits: list[Pending] = []
         self._observations: list[Pending] = []

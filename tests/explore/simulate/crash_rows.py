@@ -44,7 +44,7 @@ HAND_OVER_S: Final = 2.5
 class CrashTableChecker:
     """Recognizes crash table rows from events, counts them in `hits` and checks their outcomes."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.hits: Counter[str] = Counter()
         self._acquired_ms = 0
@@ -67,7 +67,7 @@ class CrashTableChecker:
 
     # ---- processes
 
-    def worker_died(self, process: "WorkerProcess", rows: dict[Key, LedgerRow]) -> None:
+    def worker_died(self, process: WorkerProcess, rows: dict[Key, LedgerRow]) -> None:
         """Record a dead incarnation and the states of its open ledger rows."""
         self.dead.add(process.worker.incarnation)
         for key, row in rows.items():
@@ -76,7 +76,7 @@ class CrashTableChecker:
             else:
                 self.at_death[key] = row.state.value
 
-    def stopping(self, voter: "Voter", *, healthy: bool) -> None:
+    def stopping(self, voter: Voter, *, healthy: bool) -> None:
         """Start timing a handover if the owner is stopping and is `healthy`: the other voters form a quorum."""
         if voter.runner.is_owner and healthy:
             self._stopping[voter.name] = self._world.loop.now_s

@@ -115,7 +115,7 @@ class Work:
 class Machine:
     """A worker host, with every job that ever started on it."""
 
-    def __init__(self, world: "World", name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self._world, self.name = world, name
         self.works: dict[Key, Work] = {}
         self.boots = 1
@@ -277,7 +277,7 @@ def _outcome(work: Work, code: int) -> Outcome:
 class SimulatedEngine:
     """One worker incarnation's engine, backed by its `Machine`."""
 
-    def __init__(self, world: "World", machine: Machine, lifetime: Lifetime) -> None:
+    def __init__(self, world: World, machine: Machine, lifetime: Lifetime) -> None:
         self._world, self._machine, self._lifetime = world, machine, lifetime
         self._lost_results: set[Key] = set()  # the worker stops asking about a pod once its stop is proved
 

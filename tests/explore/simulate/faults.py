@@ -22,7 +22,7 @@ CORRUPT_COMMAND = "worm"  # replaces "work", the program of the generated comman
 class Faults:
     """Injects process, network, disk and clock faults. `who` is a host name or "owner"; `down_s` is the restart delay."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.healed = False  # once set, pending fault callbacks are skipped
         self._clock_steps: list[tuple[list[str], float]] = []
@@ -47,7 +47,7 @@ class Faults:
         owners = [each for each, voter in world.live_voters.items() if voter.runner.is_owner]
         return owners[0] if owners else next(iter(world.live_voters), None)
 
-    def _lifetime(self, name: str) -> "Lifetime | None":
+    def _lifetime(self, name: str) -> Lifetime | None:
         """Return the incarnation that is running on a host, if any."""
         process = self._world.live_voters.get(name) or self._world.live_workers.get(name)
         return None if process is None else process.lifetime

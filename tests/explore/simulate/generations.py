@@ -47,7 +47,7 @@ def _has_endless_backlog(backup: Rows, now_ms: int) -> bool:
 class Generations:
     """Keeps restorable backups and restores them as new generations."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._snapshots: dict[tuple[str, int], CheckerSnapshot] = {}
         self._kept: list[tuple[bytes, CheckerSnapshot]] = []
@@ -66,7 +66,7 @@ class Generations:
             rows = copy.deepcopy(checker.rows, {id(self._world): self._world})
             self._snapshots[voter, index] = CheckerSnapshot(rows, dict(checker.statements.vouched))
 
-    def keep(self, backup: "Backup") -> None:
+    def keep(self, backup: Backup) -> None:
         """Keep a backup for restores if there is a matching checker snapshot."""
         known = self._snapshots.get((backup.origin.voter, backup.origin.applied_index))
         if known is not None:

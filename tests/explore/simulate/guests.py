@@ -22,7 +22,7 @@ RETRYABLE = frozenset({503, 429})
 class Guests:
     """Simulates temporary operators and the administration of their credentials."""
 
-    def __init__(self, world: "World", operators: "Operators") -> None:
+    def __init__(self, world: World, operators: Operators) -> None:
         self._world, self._operators = world, operators
         self._random = Random(f"{world.plan.seed} guests at work")
 

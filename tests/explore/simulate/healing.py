@@ -32,7 +32,7 @@ PROGRESS_S = 20.0
 class Healing:
     """Checks liveness after the fault phase."""
 
-    def __init__(self, world: "World", acting: ActionRunner) -> None:
+    def __init__(self, world: World, acting: ActionRunner) -> None:
         self._world, self._acting = world, acting
         self._slots = HealedSlots(world)
 

@@ -36,7 +36,7 @@ class HostExecutor(ManualExecutor):
         super().__init__()
         self._loop, self._lifetime, self._delay_s = loop, lifetime, delay_s
 
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> "Future[Any]":
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         future = super().submit(fn, *args, **kwargs)
         self._loop.after(self._delay_s(), self._lifetime, self.run_next)
         return future

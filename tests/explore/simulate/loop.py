@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from itertools import count
 from typing import Any
 
-LIFETIME: contextvars.ContextVar["Lifetime | None"] = contextvars.ContextVar("lifetime", default=None)
+LIFETIME: contextvars.ContextVar[Lifetime | None] = contextvars.ContextVar("lifetime", default=None)
 MAX_STEPS_WITHOUT_TIME = 100_000  # more indicates a busy loop
 
 

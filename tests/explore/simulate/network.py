@@ -32,9 +32,9 @@ class ResponseLost(Exception):
 class Linked(Protocol):
     """A voter as its links see it."""
 
-    def connected(self, link: "LinkEnd") -> None: ...
-    def received(self, link: "LinkEnd", frame: bytes) -> None: ...
-    def disconnected(self, link: "LinkEnd") -> None: ...
+    def connected(self, link: LinkEnd) -> None: ...
+    def received(self, link: LinkEnd, frame: bytes) -> None: ...
+    def disconnected(self, link: LinkEnd) -> None: ...
     def on_connection_refused(self, peer: str) -> None: ...
 
 
@@ -47,7 +47,7 @@ class Host:
     powered: bool = True
     node: Linked | None = None
     disk_id: str = ""
-    serve: Callable[["Call"], Awaitable[Reply]] | None = None
+    serve: Callable[[Call], Awaitable[Reply]] | None = None
 
 
 @dataclass(frozen=True)
@@ -65,7 +65,7 @@ class Call:
 class LinkEnd:
     """One end of a link between two voters."""
 
-    def __init__(self, network: "Network", lifetime: Lifetime, host: Host, peer: Host, session: str) -> None:
+    def __init__(self, network: Network, lifetime: Lifetime, host: Host, peer: Host, session: str) -> None:
         self._network, self.lifetime, self.host, self.peer_host, self.session = network, lifetime, host, peer, session
         self.peer, self.disk_id = peer.name, peer.disk_id
         self.open = True
@@ -252,11 +252,11 @@ class Network:
         except TimeoutError:
             raise ResponseLost(f"{target} did not answer within {within_s:g} s") from None
 
-    def _serve(self, host: Host, lifetime: Lifetime, call: Call, reply: "asyncio.Future[Reply]") -> None:
+    def _serve(self, host: Host, lifetime: Lifetime, call: Call, reply: asyncio.Future[Reply]) -> None:
         """Start handling a request in the target's process."""
         self._loop.spawn(lifetime, self._answer(host, lifetime, call, reply))
 
-    async def _answer(self, host: Host, lifetime: Lifetime, call: Call, reply: "asyncio.Future[Reply]") -> None:
+    async def _answer(self, host: Host, lifetime: Lifetime, call: Call, reply: asyncio.Future[Reply]) -> None:
         """Run the host's handler, then drop its response or schedule its delivery."""
         answer = await host.serve(call)
         entry = (call.source, reply)
@@ -268,7 +268,7 @@ class Network:
         else:
             self._loop.after(self._delay_s(host.name, call.source), None, self._deliver_reply, reply, answer)
 
-    def _deliver_reply(self, reply: "asyncio.Future[Reply]", answer: Reply) -> None:
+    def _deliver_reply(self, reply: asyncio.Future[Reply], answer: Reply) -> None:
         """Complete the caller's future, or record the reply as lost if the caller has given up."""
         if reply.done():
             self.reply_lost(answer)
@@ -287,7 +287,7 @@ class Network:
         return self.loss > 0 and self._random.random() < self.loss
 
 
-def _retrieve_exception(reply: "asyncio.Future[Reply]") -> None:
+def _retrieve_exception(reply: asyncio.Future[Reply]) -> None:
     """Mark a future's exception as retrieved, since its caller may be dead."""
     if not reply.cancelled():
         reply.exception()

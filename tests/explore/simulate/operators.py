@@ -44,7 +44,7 @@ ENDED = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced"})
 class Operators:
     """One tenant's management clients. An `index` argument selects among the candidates, modulo their number."""
 
-    def __init__(self, world: "World", lifetime: Lifetime, namespace: str = HOME) -> None:
+    def __init__(self, world: World, lifetime: Lifetime, namespace: str = HOME) -> None:
         self._world, self.random = world, Random(f"{world.plan.seed} {'operators' if namespace == HOME else namespace}")
         self._namespace = namespace
         self._operator, self._recovery = (

@@ -20,7 +20,7 @@ class OverlapChecker:
         policies: by schedule, the policies that it ever had.
     """
 
-    def __init__(self, rows: "Rows") -> None:
+    def __init__(self, rows: Rows) -> None:
         self._rows = rows
         self.apart: set[str] = set()
         self.highest_limit: dict[str, int] = {}

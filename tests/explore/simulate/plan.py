@@ -74,7 +74,7 @@ class Plan:
     bank: bool = False
     actions: tuple[Action, ...] = ()
 
-    def only(self, numbers: list[int]) -> "Plan":
+    def only(self, numbers: list[int]) -> Plan:
         """Return a copy with only the actions at these indexes."""
         return replace(self, actions=tuple(self.actions[number] for number in numbers))
 
@@ -87,7 +87,7 @@ class Plan:
         return json.dumps({**own, "actions": actions})
 
     @classmethod
-    def from_json(cls, text: str) -> "Plan":
+    def from_json(cls, text: str) -> Plan:
         own = json.loads(text)
         actions = tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in own.pop("actions"))
         return cls(**own, actions=actions)

@@ -40,7 +40,7 @@ class Receivers:
         healthy: faults are over: each request is received and answered with 200.
     """
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.healthy = False
         self.received: dict[str, list[promises.Delivery]] = defaultdict(list)

@@ -59,7 +59,7 @@ def _without_advice(value: Any) -> Any:
 class ResponseChecker:
     """Records every mutation and response, and reports violations to the world's checker."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.changes: list[Mutation] = []
         self._by_key: dict[str, Mutation] = {}

@@ -25,7 +25,7 @@ BOUND = ("digest", "authority", "epoch")
 class Rows:
     """The rows after the newest applied command, including pruned ones. Reports violations to the world's checker."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.attempts: dict[Key, Row] = {}
         self._numbers: dict[str, list[int]] = {}  # of each run's attempts, in order

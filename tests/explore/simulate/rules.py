@@ -15,7 +15,7 @@ Row = dict[str, Any]
 class AttemptRules:
     """Reports violations of the rules on retired incarnations, quiescence and deliveries."""
 
-    def __init__(self, rows: "Rows") -> None:
+    def __init__(self, rows: Rows) -> None:
         self._rows = rows
         self._attested: set[tuple[str, str]] = set()
 

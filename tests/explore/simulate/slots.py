@@ -18,7 +18,7 @@ class SlotDemand(NamedTuple):
     notifies: bool = False
 
 
-def limits(plan: "Plan", work: SlotDemand) -> Iterator[tuple[str, int]]:
+def limits(plan: Plan, work: SlotDemand) -> Iterator[tuple[str, int]]:
     """Yield the name and size of each per-worker limit that applies to a job."""
     dedicated = bool(plan.webhooks) and work.delivers
     limit = plan.webhooks if dedicated else plan.slots
@@ -31,7 +31,7 @@ def limits(plan: "Plan", work: SlotDemand) -> Iterator[tuple[str, int]]:
             yield f"{kind} of other pools", max(1, limit - plan.small)
 
 
-def slot_usage(plan: "Plan", running: Iterable[SlotDemand]) -> Mapping[str, tuple[int, int]]:
+def slot_usage(plan: Plan, running: Iterable[SlotDemand]) -> Mapping[str, tuple[int, int]]:
     """Return (slots used, limit) by limit name for one worker's running jobs."""
     found: dict[str, tuple[int, int]] = {}
     reserve = RESERVE
@@ -44,7 +44,7 @@ def slot_usage(plan: "Plan", running: Iterable[SlotDemand]) -> Mapping[str, tupl
     return found
 
 
-def free_slots(plan: "Plan", running: Iterable[SlotDemand], wanted: SlotDemand) -> int:
+def free_slots(plan: Plan, running: Iterable[SlotDemand], wanted: SlotDemand) -> int:
     """Return how many more jobs like `wanted` a worker could start."""
     have = slot_usage(plan, running)
     return max(0, min(limit - have.get(name, (0, 0))[0] for name, limit in limits(plan, wanted)))

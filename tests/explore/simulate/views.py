@@ -23,7 +23,7 @@ _RUNS = re.compile(r'^fencepost_runs\{state="(\w+)"\} ([0-9.e+]+)$', re.MULTILIN
 class ViewChecker:
     """Compares API views of the same facts (invariant 15)."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._forecasts: dict[str, list[tuple[float, list[int]]]] = defaultdict(list)
         self._edited_s: dict[str, float] = {}

@@ -56,7 +56,7 @@ OK = 200
 class Voter:
     """One incarnation of a runner process."""
 
-    def __init__(self, world: "World", name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         """Draw the incarnation's version and seed. It does not run until `start`."""
         self.name, self.world = name, world
         self.lifetime = Lifetime(name)
@@ -131,7 +131,7 @@ class Voter:
         )
         copy = replica.copy
 
-        def copying() -> "Future[OpenCopy]":
+        def copying() -> Future[OpenCopy]:
             """Start a checkpoint copy and notify the backup checker."""
             job = copy()
             world.backups.on_copy_started(name, checkpoint, job)
@@ -314,7 +314,7 @@ class Voter:
         assert path == STATUS_PATH
         try:
             reply = await self.world.network.call(voter, Call(self.name, "cluster", "GET", path, {}, b""), RELAY_S)
-        except (NoConnection, ResponseLost):
+        except NoConnection, ResponseLost:
             return None
         return reply.body if reply.status == OK else None
 

@@ -67,7 +67,7 @@ class LedgerFile:
 class SimulatedHttp(HttpAdmission):
     """The real admission client over the simulated network."""
 
-    def __init__(self, process: "WorkerProcess", urls: Iterable[str], token: bytes) -> None:
+    def __init__(self, process: WorkerProcess, urls: Iterable[str], token: bytes) -> None:
         super().__init__(list(urls), token)
         self._process, self._bearer = process, f"Bearer {token.decode()}"
 
@@ -116,7 +116,7 @@ class WorkerProcess:
         name: the worker; two hosts may run one.
     """
 
-    def __init__(self, world: "World", host_name: str, name: str, folder: Path) -> None:
+    def __init__(self, world: World, host_name: str, name: str, folder: Path) -> None:
         self.world, self.host_name, self.name, self.folder = world, host_name, name, folder
         self.lifetime = Lifetime(host_name)
         self.stop_requested = self.is_host_shutdown = False

@@ -139,7 +139,7 @@ class StormCluster:
         """Return how often the voters logged an event."""
         return sum(self.log(name).read_text(errors="replace").count(f'"event": "{event}"') for name in plan.NAMES)
 
-    async def connect(self, name: str) -> "Connection":
+    async def connect(self, name: str) -> Connection:
         """Connect to a voter's front.
 
         Raises:

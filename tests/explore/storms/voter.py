@@ -120,7 +120,7 @@ async def _ignored(proposal: Awaitable[object]) -> None:
     """Await a proposal, discarding its outcome."""
     try:
         await proposal
-    except (NotApplied, OutcomeUnknown):
+    except NotApplied, OutcomeUnknown:
         return
 
 

@@ -146,7 +146,7 @@ def test_invalid_commands_are_rejected_with_a_message(line: bytes, why: str) -> 
 def test_any_line_is_either_parsed_or_rejected(raw: bytes) -> None:
     try:
         arguments, _ = parse_line(PARSER, raw)
-    except (InputError, Help):
+    except InputError, Help:
         return
     assert arguments.command
 

@@ -80,7 +80,7 @@ def first_prefix_that_holds(text: str, keys: Keys) -> int | None:
             value: Any = tomllib.loads("\n".join(lines[:count]))
             for key in keys:
                 value = value[key]
-        except (tomllib.TOMLDecodeError, KeyError, IndexError, TypeError):
+        except tomllib.TOMLDecodeError, KeyError, IndexError, TypeError:
             continue
         return count
     return None

@@ -110,7 +110,7 @@ time.sleep = pause
 """
 
 
-def program(stdin: int, stdout: int, **more: object) -> "subprocess.Popen[bytes]":
+def program(stdin: int, stdout: int, **more: object) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-c", PROGRAM], stdin=stdin, stdout=stdout, stderr=subprocess.PIPE, **more)
 
 

@@ -186,7 +186,7 @@ class AdmissionProxy:
                     found = reply.status, kept, await reply.read()
             except aiohttp.ClientConnectorError:
                 continue
-            except (aiohttp.ClientError, TimeoutError):
+            except aiohttp.ClientError, TimeoutError:
                 return None
             if found[0] != MISDIRECTED:
                 return found

@@ -233,7 +233,7 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
                 )
                 reply = connection.getresponse()
                 raw, status, stale = reply.read(), reply.status, reply.getheader("Fencepost-Stale")
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 continue
             finally:
                 connection.close()

@@ -28,7 +28,7 @@ WORKERS_TIMING = "poll_wait_s = 1.0\npoll_pause_s = 0.05\nbackoff_first_s = 0.05
 class CrashWorker:
     """A scenario's worker process and proxy. Its pool and schedule are both called `name`."""
 
-    def __init__(self, harness: "CrashCluster", number: int, name: str) -> None:
+    def __init__(self, harness: CrashCluster, number: int, name: str) -> None:
         self.name = name
         self.worker_name = f"worker{number}"
         self.proxy = AdmissionProxy(harness.admission_urls)
@@ -166,7 +166,7 @@ class CrashWorker:
         service.kill()
         service.start()
 
-    def requests(self) -> list["Request"]:
+    def requests(self) -> list[Request]:
         """Return the requests that the endpoint received."""
         return self._harness.hooks.received[f"/{self.name}"]
 

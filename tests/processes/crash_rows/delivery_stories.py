@@ -69,7 +69,7 @@ def cancelled_while_the_endpoint_has_it(worker: CrashWorker) -> None:
     assert worker.effects() == [1]
 
 
-def owner_dies_while_the_endpoint_has_it(harness: "CrashCluster", worker: CrashWorker) -> None:
+def owner_dies_while_the_endpoint_has_it(harness: CrashCluster, worker: CrashWorker) -> None:
     run_id = worker.start_with_job()
     owner = harness.owner()
     harness.kill(owner)

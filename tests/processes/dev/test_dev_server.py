@@ -196,9 +196,7 @@ def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monk
         wait_for_state(other, "Pending" if task == "awaiting" else "Succeeded")
         assert job.status().state == "Active"
         assert output.read_text().endswith("(Pdb) ")
-        if sys.version_info >= (3, 13):  # it pauses on the line of the breakpoint, not on the next
-            type_keys("next\n")
-        type_keys("next\np order * 100\n")
+        type_keys("next\nnext\np order * 100\n")  # it pauses on the line of the breakpoint
         wait_for_text(output, "4200")
         type_keys("continue\n" if task == "awaiting" else "next\nnext\n")  # the last step leaves the function
         for text in ("demo/job:a Succeeded", "demo/job:b Succeeded", "chatter"):

@@ -104,7 +104,7 @@ def test_a_rejected_delivery_is_retried_with_the_same_key_and_body(
 
 
 @contextmanager
-def listening(cluster: Cluster, url: str) -> Iterator["subprocess.Popen[str]"]:
+def listening(cluster: Cluster, url: str) -> Iterator[subprocess.Popen[str]]:
     """Run `fencepost webhook listen` until the end of a test, once it listens."""
     words = [*FENCEPOST, "webhook", "listen", "--forward-to", url, "--config", str(cluster.dir / "operator.toml")]
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, env=ENVIRON, cwd=cluster.folder) as process:

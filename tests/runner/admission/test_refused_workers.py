@@ -23,7 +23,7 @@ async def keep_polling(seconds, *workers):
         for worker in workers:
             try:
                 await worker.poll()
-            except (NotApplied, IncarnationRefused):
+            except NotApplied, IncarnationRefused:
                 refused.add(worker.name)
         await asyncio.sleep(2)
     return refused

@@ -38,7 +38,7 @@ async def end_of(work: Work) -> Outcome:
     return outcome
 
 
-async def observing(rig: EngineHarness, work: Work) -> "asyncio.Task[Outcome]":
+async def observing(rig: EngineHarness, work: Work) -> asyncio.Task[Outcome]:
     task = asyncio.ensure_future(end_of(work))
     await rig.wait_for_launch()
     return task

@@ -115,7 +115,7 @@ def test_a_thousand_pods_are_all_copied_within_the_budget(loop, tmp_path):
         await asyncio.sleep(300)
         assert ({log.tail for log in logs}, api.most_streams) == ({"one"}, 32)
         assert len(api.requests) < 300 * 6
-        await asyncio.gather(*map(PodLog.save_before_deletion, logs, pods))
+        await asyncio.gather(*map(PodLog.save_before_deletion, logs, pods, strict=False))
         await asyncio.sleep(1)
         assert api.most_streams == 64
         for log in logs:

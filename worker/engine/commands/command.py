@@ -112,7 +112,7 @@ class CommandEngine:
         """Start the fork server of isolated tasks' keepers."""
         self._keepers.start_task_server(argv, env)
 
-    async def submit(self, capability: LaunchCapability, claim: Claim, *, is_task: bool = False) -> "CommandWork":
+    async def submit(self, capability: LaunchCapability, claim: Claim, *, is_task: bool = False) -> CommandWork:
         """Spend the capability and start the command, retrying temporary refusals briefly (see `base.Engine`).
 
         With `is_task`, it goes to the task server and runs as the worker's own user, whose files it needs.
@@ -163,7 +163,7 @@ class CommandEngine:
             raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")
         return job
 
-    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool, is_notification: bool) -> "CommandWork":
+    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool, is_notification: bool) -> CommandWork:
         """Try once to start the job under a keeper; raise Refused or TemporarilyRefused if it did not start.
 
         If the keeper dies during the start, kill the job's processes and raise SubmissionUnknown.
@@ -208,7 +208,7 @@ class CommandEngine:
         self._output.delete(run_id, attempt)
         self._keepers.delete_record(run_id, attempt)
 
-    def reattach(self, ref: WorkRef) -> "CommandWork | None":
+    def reattach(self, ref: WorkRef) -> CommandWork | None:
         """Adopt an earlier incarnation's command; None if it has no record or was interrupted by a reboot."""
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):

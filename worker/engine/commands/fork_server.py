@@ -83,7 +83,7 @@ class ForkServer:
                 socket.send_fds(self.start(), [b"k"], handles)
             except BlockingIOError:  # its queue is full
                 await asyncio.sleep(_BUSY_S)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 self.stop()
             else:
                 return

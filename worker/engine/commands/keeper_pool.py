@@ -40,7 +40,7 @@ class OwnKeeper:
     """A reusable keeper created by this incarnation and reached through a socket. Implements `Keeper`."""
 
     def __init__(
-        self, sock: socket.socket, path: Path, server: ForkServer, on_release: "Callable[[OwnKeeper], None]"
+        self, sock: socket.socket, path: Path, server: ForkServer, on_release: Callable[[OwnKeeper], None]
     ) -> None:
         """Start reading a keeper's records from `sock`. `path` is its record file; `release` calls `on_release`."""
         self.path, self.server = path, server

@@ -57,7 +57,7 @@ def leftover_warning(record: Record) -> str:
 def _read_listed(output: str) -> set[int]:
     try:
         return set(map(int, Path(output, HELPERS).read_bytes().split()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return set()
 
 

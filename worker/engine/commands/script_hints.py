@@ -57,5 +57,5 @@ def _first_line(path: Path) -> bytes:
             return b""
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
             return file.readline(_HEAD_BYTES)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""

@@ -112,7 +112,7 @@ class RemoteEngine:
         await asyncio.gather(*recheck, return_exceptions=True)
         await self._client.close()
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> "RemoteJob":
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> RemoteJob:
         """POST a job once. If the response is lost, `observe` looks it up by submission key (see `base.Engine`).
 
         Spends the capability. Raises Refused or TemporarilyRefused if the job definitely did not start.
@@ -142,7 +142,7 @@ class RemoteEngine:
         """The time needed to poll every job once at the rate limit."""
         return self.polled_jobs / self.polling.max_per_second
 
-    def reattach(self, ref: WorkRef) -> "RemoteJob | None":
+    def reattach(self, ref: WorkRef) -> RemoteJob | None:
         """Return a handle to an earlier job, or None if `ref` lacks its claim or launch time.
 
         Each successive handle delays its first poll further, to stagger them.
@@ -173,7 +173,7 @@ class RemoteEngine:
             return None
         return lookup_query(ref.claim)
 
-    def _rebuild_job(self, ref: WorkRef, delay_s: float = 0.0) -> "RemoteJob | None":
+    def _rebuild_job(self, ref: WorkRef, delay_s: float = 0.0) -> RemoteJob | None:
         """Recreate a job's handle without resubmitting it; None if `ref` lacks the claim or the launch time."""
         if ref.claim is None or ref.consumed_ms is None:
             return None

@@ -122,6 +122,6 @@ def parse_status(response: EngineResponse) -> Job:
         raise InconclusiveResponse(f"{response.host}: the status response is larger than {MAX_BODY_BYTES} bytes")
     try:
         job = _job_decoder.decode(response.body)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         raise InconclusiveResponse(f"{response} (not a valid job status)") from None
     return Job(job.state, redacted_excerpt(job.message, response.hidden))

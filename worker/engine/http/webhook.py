@@ -53,7 +53,7 @@ class WebhookEngine:
         """Close the HTTP client and its connections."""
         await self._client.close()
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> "Delivery":
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> Delivery:
         """Spend the capability and build the signed request, which `observe` sends. Raises Refused if invalid."""
         capability.spend(claim.binding.run_id, claim.binding.attempt)
         if claim.endpoint is None:

@@ -113,7 +113,7 @@ def _with_fields(body: bytes, fields: Mapping[str, str]) -> bytes:
     """
     try:
         return msgspec.json.encode({**msgspec.json.decode(body, type=dict[str, msgspec.Raw]), **fields})
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         raise Refused("secret_fields requires a JSON object as the body, and UTF-8 secrets") from None
 
 
@@ -189,7 +189,7 @@ def _decode_signing_key(text: str, name: str) -> bytes:
     encoded = text.removeprefix("whsec_").rstrip("=")
     try:
         key = b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         key = b""
     if len(key) < _MIN_KEY_BYTES:
         expected = f"whsec_ and the base64 of at least {_MIN_KEY_BYTES} random bytes"

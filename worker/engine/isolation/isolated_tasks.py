@@ -133,7 +133,7 @@ class IsolatedTaskEngine:
         if self.names:
             commands.start_task_server(*server_command(command_server_argv()))
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> "IsolatedWork":
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> IsolatedWork:
         """Start the task's process with the worker's interpreter, import path and environment (see `base.Engine`).
 
         Writes the request file first. Spends the capability even if it raises Refused.
@@ -156,7 +156,7 @@ class IsolatedTaskEngine:
             raise TemporarilyRefused(f"cannot start the task's process: {refusal}") from refusal
         return IsolatedWork(work, folder, key)
 
-    def reattach(self, ref: WorkRef) -> "IsolatedWork | None":
+    def reattach(self, ref: WorkRef) -> IsolatedWork | None:
         """Resume observing a process that an earlier incarnation started (see `base.Engine`)."""
         work = self._commands.reattach(ref)
         key = ref.run_id, ref.attempt
@@ -324,14 +324,14 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
 def _read_request(folder: Path) -> _StoredRequest:
     try:
         return msgspec.json.decode((folder / REQUEST).read_bytes(), type=_StoredRequest)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return _StoredRequest()
 
 
 def _read_result(folder: Path) -> _StoredResult | None:
     try:
         return msgspec.json.decode((folder / RESULT).read_bytes(), type=_StoredResult)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return None
 
 

@@ -57,7 +57,7 @@ class TaskExit:
         self,
         folder: Path,
         run: Run,
-        tracker: "Tracker | None" = None,
+        tracker: Tracker | None = None,
         leave_lifespans: Callable[[], None] = lambda: None,
     ) -> None:
         """`tracker` is None if the task could not be loaded."""
@@ -70,7 +70,7 @@ class TaskExit:
         self._stop_facts: dict[str, object] | None = None
         _end_main_thread_at(self._function_finished)
 
-    def finish(self, result: Result, loop: "asyncio.AbstractEventLoop | None" = None) -> int:
+    def finish(self, result: Result, loop: asyncio.AbstractEventLoop | None = None) -> int:
         """Wait for tracked work, store the result and return the status to exit with.
 
         Args:
@@ -89,7 +89,7 @@ class TaskExit:
         self._start_watchdog()
         return self._exit_status()
 
-    def _wait_for_work(self, tracker: "Tracker", loop: "asyncio.AbstractEventLoop | None") -> None:
+    def _wait_for_work(self, tracker: Tracker, loop: asyncio.AbstractEventLoop | None) -> None:
         """Wait for the work in this process, and store the result unless that is final.
 
         `multiprocessing` joins its processes itself, after the exit handlers that may tell them to stop.
@@ -163,7 +163,7 @@ class TaskExit:
             draft.replace(self._folder / RESULT)
 
 
-def _list_helpers(folder: Path, tracker: "Tracker") -> None:
+def _list_helpers(folder: Path, tracker: Tracker) -> None:
     """Tell the keeper which subprocesses hold no work of the task: those of imports, libraries and `detached`."""
     with suppress(OSError):
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # raises if there is none, which saves the scan
@@ -190,7 +190,7 @@ def _end_main_thread_at(finished: threading.Event) -> None:
     )
 
 
-def _wait_while(is_busy: Callable[[], bool], loop: "asyncio.AbstractEventLoop | None", limit_s: float = inf) -> None:
+def _wait_while(is_busy: Callable[[], bool], loop: asyncio.AbstractEventLoop | None, limit_s: float = inf) -> None:
     """Poll until `is_busy` is false or `limit_s` has passed, running `loop` meanwhile."""
     until_s = time.monotonic() + limit_s
     while is_busy() and time.monotonic() < until_s:
@@ -201,7 +201,7 @@ def _wait_while(is_busy: Callable[[], bool], loop: "asyncio.AbstractEventLoop | 
             loop.run_forever()
 
 
-def _cancel_leftover_tasks(loop: "asyncio.AbstractEventLoop", only: "Collection[asyncio.Task[Any]] | None") -> None:
+def _cancel_leftover_tasks(loop: asyncio.AbstractEventLoop, only: Collection[asyncio.Task[Any]] | None) -> None:
     """Cancel the loop's tasks as `asyncio.run` does, and give them a grace period to clean up.
 
     Args:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class TaskSignals:
     """The SIGTERM handlers of a task's process."""
 
-    def __init__(self, run: Run, tracker: "Tracker", children: "ReapedChildren", folder: Path, drain_s: float) -> None:
+    def __init__(self, run: Run, tracker: Tracker, children: ReapedChildren, folder: Path, drain_s: float) -> None:
         """`folder` has the keeper's marker file. `drain_s` is the time that a stopping worker gives its tasks."""
         self._run = run
         self._tracker = tracker
@@ -34,7 +34,7 @@ class TaskSignals:
         self._is_body_cancelled = False
         self._children = children
 
-    def install(self, body: "asyncio.Task[Any] | None" = None) -> None:
+    def install(self, body: asyncio.Task[Any] | None = None) -> None:
         """Install the handlers. `body` runs an `async def`."""
         if body is not None:
             body.get_loop().add_signal_handler(signal.SIGTERM, self._cancel_body, body)  # by the wakeup descriptor
@@ -51,7 +51,7 @@ class TaskSignals:
             request.is_announced = True
             self._start_drain()
 
-    def _cancel_body(self, body: "asyncio.Task[Any]") -> None:
+    def _cancel_body(self, body: asyncio.Task[Any]) -> None:
         """Cancel an `async def` once, so that a repeated signal does not interrupt its cleanup."""
         if self._must_stop() and not self._is_body_cancelled:
             self._is_body_cancelled = True

@@ -24,6 +24,6 @@ class Container:
     instance: str | None = None
     mount: str | None = None
 
-    def shares_namespace_with(self, other: "Container") -> bool:
+    def shares_namespace_with(self, other: Container) -> bool:
         """Return whether both are one PID namespace, and not merely one inode number that was reused."""
         return (self.namespace, self.init_ticks) == (other.namespace, other.init_ticks)

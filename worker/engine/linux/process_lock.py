@@ -24,7 +24,7 @@ _FLOCK: Final = struct.Struct("hhqqi0q")  # the type, whence, start, length and 
 _OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 NAME_FILE: Final = "process_lock"
 
-_held: Final[dict["ProcessLock", int]] = {}
+_held: Final[dict[ProcessLock, int]] = {}
 """The descriptor of each lock. It keeps the object alive, so that a forked child closes its copy."""
 
 

@@ -52,7 +52,7 @@ class SurvivedKills:
     def _find_killed_pid(self) -> int | None:
         try:
             earlier = msgspec.json.decode(self._file.read_bytes(), type=_Reading)
-        except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        except OSError, msgspec.MsgspecError, UnicodeDecodeError:
             return None
         current = self._read_counter()
         if current is None or (current.boot, current.inode) != (earlier.boot, earlier.inode):

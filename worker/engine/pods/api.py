@@ -237,7 +237,7 @@ class PodApi:
                 yield response.content
         except TimeoutError:
             raise ApiError(f"no response from the Kubernetes API within {timeout_s:g} s") from None
-        except (msgspec.MsgspecError, aiohttp.http.HttpProcessingError):
+        except msgspec.MsgspecError, aiohttp.http.HttpProcessingError:
             raise ApiError("invalid response from the Kubernetes API") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise ApiError(f"cannot reach the Kubernetes API: {describe_error(error)}") from None

@@ -269,7 +269,7 @@ class PodJob:
         """Return the seconds until the timeout in the pod's annotation; infinity without one."""
         try:
             return self._began_s + int(pod.metadata.annotations[TIMEOUT_ANNOTATION]) / 1000 - self._now_s()
-        except (KeyError, ValueError, OverflowError):
+        except KeyError, ValueError, OverflowError:
             return inf
 
     async def _wait_for_change(self, timeout_s: float) -> None:

@@ -164,7 +164,7 @@ class _ContainerLog:
     def _is_running(self) -> bool:
         return self._status.state.running is not None
 
-    def track(self, status: ContainerStatus, earlier: Sequence["_ContainerLog"], *, is_stopping: bool) -> None:
+    def track(self, status: ContainerStatus, earlier: Sequence[_ContainerLog], *, is_stopping: bool) -> None:
         """Start copying after the `earlier` containers, or react to the container's exit or its pod's deletion."""
         was_running, previous_id, self._status = self._is_running, self._status.container_id, status
         is_urgent = was_running and (not self._is_running or (is_stopping and not self.is_stopping))

@@ -16,7 +16,7 @@ EXIT_S: Final = 10.0
 """How long all lifespans together may take to exit."""
 _POLL_S: Final = 0.1
 
-_abandoned: Final[set["asyncio.Task[None]"]] = set()
+_abandoned: Final[set[asyncio.Task[None]]] = set()
 """The event loop refers to its tasks only weakly."""
 
 

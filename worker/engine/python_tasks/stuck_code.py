@@ -11,7 +11,7 @@ from fencepost.worker.engine.tracked_work.instrumentation import is_application_
 _MAX_LOCATIONS: Final = 3
 
 
-def locate(threads: Iterable[int], tasks: "Iterable[asyncio.Task[object]]", package: str) -> str:
+def locate(threads: Iterable[int], tasks: Iterable[asyncio.Task[object]], package: str) -> str:
     """Return where some threads, by ID, and suspended asyncio tasks are waiting; empty if all have finished."""
     frames = sys._current_frames()  # noqa: SLF001 - documented, despite its name
     stacks = [[*_callers(frames.get(each))] for each in threads]

@@ -110,14 +110,14 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
     return result
 
 
-def cancel_blocking(run: Run, tracker: "Tracker") -> None:
+def cancel_blocking(run: Run, tracker: Tracker) -> None:
     """Set `run.cancelled`. A thread cannot be interrupted, so the request reaches the task when it reads the flag."""
     if not stop_request(run).is_set:
         stop_request(run).on_first_read = tracker.mark_in_flight
         run.cancel()
 
 
-def cancel_async(body: "asyncio.Task[Any]", run: Run, tracker: "Tracker") -> None:
+def cancel_async(body: asyncio.Task[Any], run: Run, tracker: Tracker) -> None:
     """Set `run.cancelled` and cancel the asyncio task that runs `call_async`, from its loop.
 
     A function that is still running gets CancelledError at its `await`, so it has seen the request even if it returns.

@@ -100,13 +100,13 @@ class Result(NamedTuple):
         """Whether the task asks for a retry. A stop request can cause a listed exception at any point."""
         return self.asked_for_retry or (self.is_listed and not self.was_stopped)
 
-    def with_work_of(self, tracker: "Tracker") -> "Result":
+    def with_work_of(self, tracker: Tracker) -> Result:
         """Return the result with what is now known of the work that was in flight when the function gave up."""
         if not self.gave_up or self.stops_retries:
             return self
         return self._replace(possibly_completed=one_line(tracker.possibly_completed()))
 
-    def with_note(self, note: str) -> "Result":
+    def with_note(self, note: str) -> Result:
         """Return the same outcome with more evidence."""
         return self._replace(evidence="; ".join(filter(None, (self.evidence, one_line(note)))))
 

@@ -98,7 +98,7 @@ class TaskEngine:
         """Return the receipt of any call: this process (see `base.ReceiptIssuer`)."""
         return Receipt(f"process {os.getpid()}", self._clock.wall_ms(), self.process_lock.name)
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> "Call":
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> Call:
         """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`).
 
         Spends the capability. Raises Refused for invalid arguments, and TemporarilyRefused for an unregistered task.
@@ -128,7 +128,7 @@ class TaskEngine:
             pool=claim.binding.authority,
         )
 
-    def _report_blocked(self, culprit: "asyncio.Task[object]", location: str) -> None:
+    def _report_blocked(self, culprit: asyncio.Task[object], location: str) -> None:
         """Have the call that owns `culprit` report that it is blocking the event loop at `location`."""
         for call in self.calls.copy():
             call.report_if_blocking(culprit, location)
@@ -203,7 +203,7 @@ class Call:
         self,
         function: Callable[[], object],
         run: Run,
-        calls: "RunningCalls[Call]",
+        calls: RunningCalls[Call],
         clock: Clock,
         tracker: Tracker,
         *,
@@ -338,7 +338,7 @@ class Call:
         if self._tracker.exits is not None:
             self._tracker.exits.forget_old_exits()
 
-    def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
+    def report_if_blocking(self, culprit: asyncio.Task[object], location: str) -> None:
         """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
         if self._is_debugged:
             return
@@ -370,7 +370,7 @@ class Call:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
-    def _labelled(self, method: "Callable[[Call], T]") -> Callable[[], T]:
+    def _labelled(self, method: Callable[[Call], T]) -> Callable[[], T]:
         """Bind a copy of a method that is named after this call, so that a crash dump's stack identifies the run."""
         return partial(FunctionType(method.__code__.replace(co_name=self.label), method.__globals__), self)
 
@@ -381,7 +381,7 @@ class Call:
             self._body.remove_done_callback(self._on_cancelled_before_start)
         self._finish_when_idle(result, self._cause)
 
-    def _on_cancelled_before_start(self, _body: "asyncio.Task[None]") -> None:
+    def _on_cancelled_before_start(self, _body: asyncio.Task[None]) -> None:
         """Finish a call whose asyncio task was cancelled before its first step."""
         self._finish_when_idle(None, self._cause)
 

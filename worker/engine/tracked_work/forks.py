@@ -8,12 +8,10 @@ import os
 import signal
 import threading
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from fencepost.worker.task import CURRENT_TRACKER
-
-T = TypeVar("T")
 
 _DEFAULT_HANDLERS: Final[dict[int, Any]] = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
 
@@ -22,7 +20,7 @@ _conditions: Final[list[Callable[[], bool]]] = []
 _forking: Final = threading.local()
 
 
-def close_in_children(resource: T, close: Callable[[T], object]) -> None:
+def close_in_children[T](resource: T, close: Callable[[T], object]) -> None:
     """Call `close(resource)` in every child that is forked while the resource exists."""
     _resources[resource] = close
 

@@ -145,7 +145,7 @@ def start_sentinel() -> Sentinel | None:
     return Sentinel(int(pid), launcher.stdin, launcher.stdout)
 
 
-def _orphan_child_of(launcher: "subprocess.Popen[bytes]") -> None:
+def _orphan_child_of(launcher: subprocess.Popen[bytes]) -> None:
     """Kill and reap the launcher. A subreaper would adopt its child, so this process is none for that moment."""
     is_subreaper = host.IS_LINUX and linux.is_subreaper()
     if is_subreaper:

@@ -38,7 +38,7 @@ class Start(NamedTuple):
     """
 
     preceded_shutdown: bool
-    sentinel: "Sentinel | None" = None
+    sentinel: Sentinel | None = None
     hangups: int = 0
 
 
@@ -48,7 +48,7 @@ class SubprocessExits:
     def __init__(
         self,
         is_worker_stopping: Callable[[], bool],
-        sentinels: "Sentinels | None" = None,
+        sentinels: Sentinels | None = None,
         count_hangups: Callable[[], int] = lambda: 0,
     ) -> None:
         """`sentinels` is for a worker that does not itself handle the signal."""
@@ -93,7 +93,7 @@ class SubprocessExits:
         sentinel = None if sentinels is None else sentinels.current()
         return Start(preceded_shutdown, sentinel, self._count_hangups())
 
-    def watch(self, process: "TrackedProcess", start: Start) -> None:
+    def watch(self, process: TrackedProcess, start: Start) -> None:
         """Watch a process that has just started."""
         with self._lock:
             self._running[process] = start
@@ -157,7 +157,7 @@ class SubprocessExits:
         has_just_failed = monotonic() - self._failed_at_s < SIGNAL_WAIT_S
         return bool(self._starting_count or self._running) or has_just_failed
 
-    def _sentinel_of(self, start: Start) -> "Sentinel | None":
+    def _sentinel_of(self, start: Start) -> Sentinel | None:
         return None if start.sentinel in self._ignored_sentinels else start.sentinel
 
     def _signal_delay_s(self) -> float:
@@ -178,7 +178,7 @@ class SubprocessExits:
             self._poll_at = max(_MIN_POLL_AT, 2 * len(self._running))
 
 
-def _may_have_missed_signal(sentinel: "Sentinel | None") -> bool:
+def _may_have_missed_signal(sentinel: Sentinel | None) -> bool:
     return sentinel is None or not (sentinel.is_watching() or sentinel.is_retired)
 
 

@@ -56,7 +56,7 @@ class Tracker:
         *("children", "exits", "has_had_work", "is_closed", "package", "threads"),
     )
 
-    def __init__(self, package: str, exits: "SubprocessExits | None" = None) -> None:
+    def __init__(self, package: str, exits: SubprocessExits | None = None) -> None:
         self.package = package
         self.exits = exits
         self.children: dict[asyncio.Task[Any], bool] = {}
@@ -93,7 +93,7 @@ class Tracker:
         self._add(is_running, _Item("multiprocessing pool job", is_running, has_failed, is_background=lambda: True))
 
     def add_process(
-        self, pid: int, handle: "ProcessHandle", *, is_background: Callable[[], bool], delays_exit: bool = False
+        self, pid: int, handle: ProcessHandle, *, is_background: Callable[[], bool], delays_exit: bool = False
     ) -> None:
         """Track a process that the task started. `is_background` is called each time that the attempt could finish."""
         from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
@@ -104,11 +104,11 @@ class Tracker:
         )
         self._add(process, item)
 
-    def starting_process(self) -> AbstractContextManager["Start | None"]:
+    def starting_process(self) -> AbstractContextManager[Start | None]:
         """Return the context in which to start a process and call `watch_exit`, which needs its value."""
         return nullcontext() if self.exits is None else self.exits.starting()
 
-    def watch_exit(self, pid: int, handle: "ProcessHandle", start: "Start | None") -> None:
+    def watch_exit(self, pid: int, handle: ProcessHandle, start: Start | None) -> None:
         """Report a process's exit to `exits`, whether or not it is tracked."""
         from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
 

@@ -60,7 +60,7 @@ def is_ready(voter_url: str) -> bool:
         with closing(http.client.HTTPSConnection(host, PROBES_PORT, timeout=5, context=tls)) as connection:
             connection.request("GET", "/readyz")
             return connection.getresponse().status == http.client.OK
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

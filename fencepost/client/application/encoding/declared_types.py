@@ -48,7 +48,7 @@ class DeclaredType(NamedTuple):
     """A type such as `dict[str, Any]`, without the wrappers that do not affect conversion."""
 
     origin: Any
-    arguments: "tuple[DeclaredType, ...]" = ()
+    arguments: tuple[DeclaredType, ...] = ()
 
 
 ANY: Final = DeclaredType(Any)

@@ -92,7 +92,7 @@ def _encode_argument(task: str, name: str, value: object) -> object:
     return encoded
 
 
-def _encode_for_decoder(task: str, name: str, value: object, decoder: "Decoder | None") -> Encoded:
+def _encode_for_decoder(task: str, name: str, value: object, decoder: Decoder | None) -> Encoded:
     if decoder is None:
         has_bytes = any(isinstance(each, _BYTES) and each for each in _parts(value, stop_at=_instance_decoder))
         by_class = partial(_flatten_by_class, value, _Defaults.TAGS, text_bytes=False)
@@ -119,7 +119,7 @@ def _encode_for_decoder(task: str, name: str, value: object, decoder: "Decoder |
     return invalid[0]  # the task may need the defaults; if not, the worker refuses it unless it has another version
 
 
-def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: "Decoder | None") -> Encoded:
+def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: Decoder | None) -> Encoded:
     """Add the unset fields of its models to an encoded argument.
 
     A default that would not survive validation, such as a `SecretStr` or None for an `int`, stays out.
@@ -152,14 +152,14 @@ def _has_models_in_set(value: object) -> bool:
     return any(is_model(part) for each in sets for part in _parts(each))
 
 
-def _read_as_equal(one: object, other: object, decoder: "Decoder") -> bool:
+def _read_as_equal(one: object, other: object, decoder: Decoder) -> bool:
     with suppress(Exception):  # validators are user code
         first, second = (comparable(decoder.convert(msgspec.json.decode(encode(each)))) for each in (one, other))
         return first == second
     return False
 
 
-def _encodings(value: object, decoder: "Decoder") -> Iterator[_Encoding]:
+def _encodings(value: object, decoder: Decoder) -> Iterator[_Encoding]:
     """Yield the ways to encode a value, the most faithful first."""
     if not decoder.is_pydantic:
         yield lambda _: flatten(value)
@@ -188,7 +188,7 @@ def _flatten_by_class(value: object, defaults: _Defaults, also: _Fields, *, text
     return flatten(value, override)
 
 
-def _flatten_instance(value: object, decoder: "Decoder", defaults: _Defaults, also: _Fields) -> object:
+def _flatten_instance(value: object, decoder: Decoder, defaults: _Defaults, also: _Fields) -> object:
     """Return the first dump from which pydantic rebuilds an instance; raise TypeError if there is none."""
     levels = [each for each in _Defaults if each.value >= defaults.value]
     # Python mode keeps sets and decimals, which can then be sorted and compared.
@@ -201,7 +201,7 @@ def _flatten_instance(value: object, decoder: "Decoder", defaults: _Defaults, al
     raise would_change(type(value).__name__)
 
 
-def _flatten_dump(decoder: "Decoder", value: Any, mode: str, *, by_alias: bool) -> object:
+def _flatten_dump(decoder: Decoder, value: Any, mode: str, *, by_alias: bool) -> object:
     """Flatten pydantic's dump of a value, without unset fields. Its errors are replaced, since they quote the value."""
     dump = value.model_dump if is_model(value) else partial(decoder.adapter.dump_python, value)
     with suppress(ValueError):
@@ -276,7 +276,7 @@ def _fields_always_sent(model: Any, defaults: _Defaults) -> list[str]:
     return [name for name, field in _unset_fields(model).items() if is_sent(name, field)]
 
 
-def _arrives_equal(value: object, flat: object, decoder: "Decoder") -> bool | None:
+def _arrives_equal(value: object, flat: object, decoder: Decoder) -> bool | None:
     """Return whether the decoder rebuilds a value from its encoding; None if it rejects that."""
     stored = msgspec.json.decode(encode(flat))
     try:
@@ -348,7 +348,7 @@ def _parts(value: Any, stop_at: Callable[[object], object] = lambda _: False) ->
         yield from _parts(each, stop_at)
 
 
-def _parameter_decoder(function: Function | None, name: str) -> "Decoder | None":
+def _parameter_decoder(function: Function | None, name: str) -> Decoder | None:
     """Return the decoder of a task's parameter; None if this process does not know one."""
     with suppress(Exception):  # an unhashable callable, or a task that no worker would start with
         return None if function is None else _decoders(function).get(name)
@@ -356,20 +356,20 @@ def _parameter_decoder(function: Function | None, name: str) -> "Decoder | None"
 
 
 @lru_cache(maxsize=1_024)
-def _decoders(function: Function) -> "Mapping[str, Decoder]":
+def _decoders(function: Function) -> Mapping[str, Decoder]:
     from fencepost.worker.engine.python_tasks.signature import signatures  # noqa: PLC0415 - plain arguments do not need it
 
     name = next(name for name, each in registered().items() if each == function)
     return signatures({name: function})[name].decoders
 
 
-def _instance_decoder(value: object) -> "Decoder | None":
+def _instance_decoder(value: object) -> Decoder | None:
     kind: type = type(value)
     return _class_decoder(kind) if _is_record(value) and "pydantic" in sys.modules else None
 
 
 @lru_cache(maxsize=1_024)
-def _class_decoder(kind: type) -> "Decoder | None":
+def _class_decoder(kind: type) -> Decoder | None:
     """Return the decoder of a class that only pydantic can read; None for any other."""
     from fencepost.worker.engine.python_tasks.decoders import build_decoder  # noqa: PLC0415 - plain arguments do not need it
 

@@ -153,7 +153,7 @@ def _flatten_set(members: Iterable[Any], inner: Callable[[object], object]) -> l
 def mark_unset(whole: object, set_fields: object) -> object:
     """Return `whole` with the keys marked that `set_fields` lacks. Both are flattened dumps of one value."""
     if isinstance(whole, list) and isinstance(set_fields, list) and len(whole) == len(set_fields):
-        return list(map(mark_unset, whole, set_fields))
+        return list(map(mark_unset, whole, set_fields, strict=False))
     if not (isinstance(whole, dict) and isinstance(set_fields, dict)):
         return whole
     return {
@@ -165,7 +165,7 @@ def mark_unset(whole: object, set_fields: object) -> object:
 def mark_computed(whole: object, others: object) -> object:
     """Return a result of `mark_unset` with the further keys marked that the dump `others` lacks."""
     if isinstance(whole, list) and isinstance(others, list) and len(whole) == len(others):
-        return list(map(mark_computed, whole, others))
+        return list(map(mark_computed, whole, others, strict=False))
     if not (isinstance(whole, dict) and isinstance(others, dict)):
         return whole
     by_text = {key.text: each for key, each in others.items()}
@@ -279,7 +279,7 @@ def _equals(flat: object, stored: object) -> bool:
     if isinstance(flat, dict):
         return isinstance(stored, dict) and _equal_items(flat, stored)
     if isinstance(flat, list):
-        return isinstance(stored, list) and len(flat) == len(stored) and all(map(_equals, flat, stored))
+        return isinstance(stored, list) and len(flat) == len(stored) and all(map(_equals, flat, stored, strict=False))
     if isinstance(flat, _SPELLED_MANY_WAYS):
         with suppress(msgspec.ValidationError, ArithmeticError):
             # Python never finds a time that DST repeats equal to one in another zone, so both sides are decoded.

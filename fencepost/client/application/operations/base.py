@@ -83,7 +83,7 @@ class BaseOperations:
             logging.getLogger("fencepost.client").warning("besides the outstanding work, %s", found.summary)
 
 
-def read_rows(retrier: Retrier, call: Read[T]) -> Steps[Result[T]]:
+def read_rows[T](retrier: Retrier, call: Read[T]) -> Steps[Result[T]]:
     """Read one page of a list."""
     return retrier.read(call.with_query(limit=PAGE_ROWS))
 

@@ -66,7 +66,7 @@ def of_schedule(
     old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool, hides_logins: bool
 ) -> tuple[ValueChange, ...]:
     """Compare two versions of a schedule or notification rule."""
-    differs = list(map(ne, astuple(old), astuple(new)))
+    differs = list(map(ne, astuple(old), astuple(new), strict=False))
     if has_new_target and not differs[_TARGET]:
         # Either `1` has become `true`, which Python finds equal, or only a parameter's default is new.
         differs[_TARGET] = target_bytes(old.target) != target_bytes(new.target)
@@ -145,7 +145,7 @@ def _excerpt(text: str | None, other: str | None) -> str | None:
     """Cut a long value down to the part in which it first differs from the other."""
     if text is None or len(text) <= MAX_VALUE_CHARS:
         return text
-    common_chars = sum(takewhile(bool, map(eq, text, other or "")))
+    common_chars = sum(takewhile(bool, map(eq, text, other or "", strict=False)))
     start = max(0, common_chars - _CONTEXT_CHARS)
     end = start + MAX_VALUE_CHARS
     return f"{ELLIPSIS * (start > 0)}{text[start:end]}{ELLIPSIS * (end < len(text))}"

@@ -158,7 +158,7 @@ def expired_history(
     return ExpiredHistory(until_ms, planned, manual, skips, more=budget == len(skips))
 
 
-def _awaited_times(db: sqlite3.Connection, schedule: Schedule) -> Generator[int, None, None]:
+def _awaited_times(db: sqlite3.Connection, schedule: Schedule) -> Generator[int]:
     """Yield the time of the oldest unfinished run of each schedule up a chain. Nothing waits for a released run."""
     while schedule.deleted_ms is None and (upstream := coverage.upstream_of(db, schedule)) is not None:
         (at_ms,) = db.execute(_OLDEST_OPEN, (upstream.schedule_id,)).fetchone()
@@ -194,7 +194,7 @@ def _expired_skips(
         return tuple(islice((first_ms for (first_ms,) in rows if not awaited.includes(first_ms)), limit))
 
 
-def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) -> tuple[tuple[ExpiredRun, ...], int]:
+def _take_within_budget(runs: Generator[ExpiredRun], budget: int) -> tuple[tuple[ExpiredRun, ...], int]:
     """Return the runs that fit in a budget of rows, and the remaining budget; 0 if a run did not fit.
 
     The first run may exceed a nonzero budget. `runs` is closed afterwards.
@@ -211,7 +211,7 @@ def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) ->
 
 def _expired_scheduled(
     db: sqlite3.Connection, schedule: Schedule, before_ms: int, cutoff_ms: int, awaited: AwaitedRecords
-) -> Generator[ExpiredRun, None, None]:
+) -> Generator[ExpiredRun]:
     """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`.
 
     The former must have finished by `before_ms`, the latter by `cutoff_ms`.
@@ -253,9 +253,7 @@ def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule, before_ms: int
     return schedule.kept_runs - open_runs - early_runs - outstanding_runs - schedule.spec.keep
 
 
-def _expired_manual(
-    db: sqlite3.Connection, schedule: Schedule, cutoff_ms: int, now_ms: int
-) -> Generator[ExpiredRun, None, None]:
+def _expired_manual(db: sqlite3.Connection, schedule: Schedule, cutoff_ms: int, now_ms: int) -> Generator[ExpiredRun]:
     """Yield manual runs that are past retention and whose idempotency keys have expired.
 
     At most `MAX_PASSED_OVER` runs are examined.
@@ -272,7 +270,7 @@ def _expired_manual(
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
-def _expired_notifications(db: sqlite3.Connection, rule: Schedule, cutoff_ms: int) -> Generator[ExpiredRun, None, None]:
+def _expired_notifications(db: sqlite3.Connection, rule: Schedule, cutoff_ms: int) -> Generator[ExpiredRun]:
     """Yield a rule's notification runs that finished or were released by `cutoff_ms`.
 
     At most `MAX_PASSED_OVER` runs are examined per state.

@@ -316,9 +316,11 @@ def _ordered_plan_items(schedule: Schedule, op: Materialise) -> Iterable[Missed 
     jitter_ms = schedule.spec.jitter_ms
     if not all(0 <= start_ms - at_ms <= jitter_ms for at_ms, start_ms in zip(op.due, op.starts_ms, strict=False)):
         return None
-    due: Iterable[Missed | _Due] = map(_Due, op.due, starts, (n < op.caught_up for n in range(len(op.due))))
+    due: Iterable[Missed | _Due] = map(
+        _Due, op.due, starts, (n < op.caught_up for n in range(len(op.due))), strict=False
+    )
     if not op.missed:
-        ascends = all(map(lt, (op.after_ms, *op.due), (*op.due, op.until_ms + 1)))
+        ascends = all(map(lt, (op.after_ms, *op.due), (*op.due, op.until_ms + 1), strict=False))
         return due if ascends else None
     found: list[Missed | _Due] = list(merge(due, op.missed, key=_first_ms))
     latest_ms = op.after_ms

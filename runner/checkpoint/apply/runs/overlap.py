@@ -75,7 +75,7 @@ class SlotState:
         """Whether earlier runs block the slot under the cancel-previous policy, other than because of a backfill."""
         return self.held and self.policy == CANCEL_PREVIOUS and self.delayed is None
 
-    def after_displacing(self, displaced: "Displaced") -> "SlotState":
+    def after_displacing(self, displaced: Displaced) -> SlotState:
         """Return a copy for after `cancel_previous`: new runs queue behind any run that is still stopping."""
         return replace(self, taken=displaced.slot_run_id is not None, held=False)
 

@@ -60,7 +60,7 @@ def _is_one_punctual_run(schedule: Schedule, op: Materialise) -> bool:
     if op.starts_ms and not (len(op.starts_ms) == len(due) == 1 and 0 <= op.starts_ms[0] - due[0] <= spec.jitter_ms):
         return False
     # The times rise, and lie within the planned span.
-    return all(map(lt, (op.after_ms, *due), (*due, op.until_ms + 1)))
+    return all(map(lt, (op.after_ms, *due), (*due, op.until_ms + 1), strict=False))
 
 
 def _needs_more_than_a_run(commit: Commit, schedule: Schedule, op: Materialise) -> bool:

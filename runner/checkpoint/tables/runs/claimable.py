@@ -178,7 +178,7 @@ class Takers(Protocol):
         """Return a key that is equal for all sets of workers to which the obstacles with these causes apply alike."""
         ...
 
-    def unused_by(self, runs: Sequence[Claimable]) -> "Takers | None":
+    def unused_by(self, runs: Sequence[Claimable]) -> Takers | None:
         """Return those of them that can take none of these runs, if any."""
         ...
 

@@ -87,7 +87,7 @@ class TriggerPeriod:
         self.argument = period_argument(once.per, self.dates.first)
 
     @property
-    def current(self) -> "TriggerPeriod":
+    def current(self) -> TriggerPeriod:
         """The period that a plain trigger would take."""
         return TriggerPeriod(self.commit, self.schedule, self.once, self._at_ms)
 

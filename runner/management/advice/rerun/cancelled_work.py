@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,12 +17,10 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules.coverage import is_from_backup
 from fencepost.runner.checkpoint.tables.webhooks.deliveries import may_have_been_delivered
 
-Form = TypeVar("Form", RunForm, ShowForm, JobForm)
-
 _NEVER_STARTED: Final = frozenset({NOT_STARTED, "refused"})
 
 
-def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
+def with_cancelled_work[Form: (RunForm, ShowForm, JobForm)](form: Form, db: sqlite3.Connection, run: Run) -> Form:
     """Return the form with `reported_result` if its run is Cancelled or Quiesced, and `started` if it is Cancelled."""
     if run.state not in {RunState.CANCELLED, RunState.QUIESCED}:
         return form

@@ -96,7 +96,7 @@ class Evidence(Struct, frozen=True, kw_only=True):
     effects: Sequence[Attempt] = ()
     is_idempotent: bool = False
     may_be_delivered: bool = False
-    dependants: Mapping[str, "Evidence"] = {}
+    dependants: Mapping[str, Evidence] = {}
     has_more_dependants: bool = False
     may_stand_in: bool = False
     upstream_run: RunSummary | None = None

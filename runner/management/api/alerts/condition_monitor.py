@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
-from typing import Final, NamedTuple, NoReturn, TypeVar
+from typing import Final, NamedTuple, NoReturn
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
@@ -40,7 +40,6 @@ from fencepost.runner.owner.health_watch import HealthOp, HealthWatch
 from fencepost.runner.owner.problems import CHECK_EVERY_S, paging_facts, parse_ms, schedule_id_of
 from fencepost.runner.owner.rule_alerts import OTHERS, PageDraft
 
-T = TypeVar("T")
 MIN_REST_S: Final = 2.0
 """Between checks, if one takes nearly `CHECK_EVERY_S` or longer."""
 TRACKING_S: Final = 4.0
@@ -256,7 +255,7 @@ def _commands(ops: Iterable[HealthOp]) -> Iterator[list[HealthOp]]:
         yield command
 
 
-async def _run_paced(steps: Iterable[T | None]) -> list[T]:
+async def _run_paced[T](steps: Iterable[T | None]) -> list[T]:
     """Take all steps, with rests in between, and return the results that are not empty."""
     results: list[T] = []
     for batch in slices.batches(steps, STEPS_PER_SLICE):

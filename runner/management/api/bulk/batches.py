@@ -96,7 +96,7 @@ async def submit_batch(
         # An earlier result of this key may have been pruned or lost in a restore, so "refused" could be false.
         if result.reason in LOST_RESULT_CODES:
             raise refusal_problem(result.reason)
-    item_results = map(_item_result, ops, results, preview.warnings, backfills)
+    item_results = map(_item_result, ops, results, preview.warnings, backfills, strict=False)
     return json_reply(BatchResult(list(item_results)))
 
 

@@ -30,7 +30,7 @@ class _Side(NamedTuple):
     value: Any
     unset: object
 
-    def member(self, key: str | int) -> "_Side":
+    def member(self, key: str | int) -> _Side:
         return _Side(self.value[key], self.unset.get(str(key)) if isinstance(self.unset, Mapping) else None)
 
     @property

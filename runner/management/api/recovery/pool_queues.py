@@ -3,7 +3,6 @@
 import sqlite3
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from fencepost.runner.checkpoint.tables.recovery.pool_queue import pools_held_up
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.status.run_totals import scan_pending
 
-F = TypeVar("F", ShowForm, UnknownForm)
-
 
 def uncounted_queues(db: sqlite3.Connection, attempts: Iterable[Attempt]) -> dict[str, PoolQueue]:
     """Return the queue of each pool that these attempts hold up, by the pool's name. `count_queues` completes them."""
@@ -25,7 +22,7 @@ def uncounted_queues(db: sqlite3.Connection, attempts: Iterable[Attempt]) -> dic
     return {name: PoolQueue(name, 0) for name in names}
 
 
-def count_queues(principal: Principal, forms: list[F]) -> Sliced[list[F]]:
+def count_queues[F: (ShowForm, UnknownForm)](principal: Principal, forms: list[F]) -> Sliced[list[F]]:
     """Count the runs in the forms' pool queues, which may be very long."""
     if not any(form.pool_queue for form in forms):
         return forms
@@ -33,7 +30,7 @@ def count_queues(principal: Principal, forms: list[F]) -> Sliced[list[F]]:
     return [_with_count(form, pending) for form in forms]
 
 
-def _with_count(form: F, pending: Mapping[str, int]) -> F:
+def _with_count[F: (ShowForm, UnknownForm)](form: F, pending: Mapping[str, int]) -> F:
     if not (queue := form.pool_queue):
         return form
     return replace(form, pool_queue=PoolQueue(queue.pool, pending.get(queue.pool, 0)))

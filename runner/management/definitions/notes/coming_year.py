@@ -48,7 +48,7 @@ class Searches:
         yield from self._pace()
         return next_run(timing, after_ms)
 
-    def _pace(self) -> Generator[None, object, None]:
+    def _pace(self) -> Generator[None, object]:
         self.count += 1
         if self.count % SEARCHES_PER_STEP == 0:
             yield
@@ -94,7 +94,7 @@ def walk_coming_year(timing: Timing, from_ms: int) -> Generator[None, object, Co
 
 def _walk_trigger(
     timing: Timing, after_ms: int, from_ms: int, year: ComingYear, searches: Searches
-) -> Generator[None, object, None]:
+) -> Generator[None, object]:
     """Add a trigger's dates to `year`. A date takes at most two searches, however many occurrences it has."""
     while found := (yield from searches.next_occurrence(timing, after_ms)):
         after_ms = found.at_ms

@@ -38,7 +38,7 @@ class NoLog:
 class CheckedPodEngine(pod_engine.PodEngine):
     """The real pod engine without logs. It notifies the checker of submissions."""
 
-    def __init__(self, process: "WorkerProcess") -> None:
+    def __init__(self, process: WorkerProcess) -> None:
         self._process, world = process, process.world
         super().__init__(
             SimulatedPodApi(world.kubernetes, process.lifetime, process.random),
@@ -78,7 +78,7 @@ class SimulatedService(SimulatedEngine):
         return None if work is None else work.execution_id
 
 
-def engines_with_pods(process: "WorkerProcess") -> tuple[Engines, CheckedPodEngine]:
+def engines_with_pods(process: WorkerProcess) -> tuple[Engines, CheckedPodEngine]:
     world, pods = process.world, CheckedPodEngine(process)
     remote = SimulatedService(world, world.kubernetes.machine, process.lifetime)
     local = SimulatedEngine(world, process.machine, process.lifetime)

@@ -33,7 +33,7 @@ class Kubernetes:
         claims: the claim and the incarnation of each submitted attempt.
     """
 
-    def __init__(self, world: "World", machine: Machine) -> None:
+    def __init__(self, world: World, machine: Machine) -> None:
         self._world, self.machine = world, machine
         self.pods: dict[str, Pod] = {}
         self.events: list[tuple[str, Pod]] = []

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 
-def outstanding_elsewhere(world: "World") -> Iterator[str]:
+def outstanding_elsewhere(world: World) -> Iterator[str]:
     """Describe each finished job whose result is not recorded, and each pod that outlasts its attempt."""
     rows, kubernetes = world.checker.rows, world.kubernetes
     pods = {attempt_of(pod) for pod in kubernetes.pods.values()}
@@ -25,5 +25,5 @@ def outstanding_elsewhere(world: "World") -> Iterator[str]:
             yield f"invariant 26: {key} has finished, and is {row['state']} {row['reason']}"
 
 
-def _has_worker(world: "World", namespace: str) -> bool:
+def _has_worker(world: World, namespace: str) -> bool:
     return any(scope is None or namespace in scope for scope in map(world.scope_of, world.workers))

@@ -60,7 +60,7 @@ class Worker:
         self._client.slots = 0 if self._is_occupied else SLOTS - len(self._client.held)
         try:
             return await self._cluster.admission.poll(self._client.principal, self._client.message(wait_s))
-        except (NotApplied, OutcomeUnknown):
+        except NotApplied, OutcomeUnknown:
             return None
 
     async def _execute(self, claim):

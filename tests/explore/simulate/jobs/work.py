@@ -208,7 +208,7 @@ class Application:
         try:
             yield charges.Charge(*execution.behaviour), pay
             how = "returned"
-        except (asyncio.CancelledError, ConnectionAbortedError):
+        except asyncio.CancelledError, ConnectionAbortedError:
             how = "stopped"
             raise
         finally:

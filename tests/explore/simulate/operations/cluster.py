@@ -196,6 +196,6 @@ class Worker:
         for _ in range(20):
             try:
                 return await send(message)
-            except (AssertionError, Problem):  # the scripted client asserts that it reached the owner
+            except AssertionError, Problem:  # the scripted client asserts that it reached the owner
                 await asyncio.sleep(0.02)
         return await send(message)
