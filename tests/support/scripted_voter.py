@@ -28,7 +28,10 @@ class ReceivedRequest:
 
 
 class ScriptedVoter:
-    """A context manager that serves one connection per responder, in order, then refuses connections."""
+    """A context manager that serves one connection per responder, in order, then refuses connections.
+
+    A client may hang up at any time, for example once it has read the headers. The script then continues.
+    """
 
     def __init__(self, *responders: Responder) -> None:
         self._responders = responders
@@ -61,7 +64,7 @@ class ScriptedVoter:
                 return
             if number == len(self._responders):
                 self._stop_listening()  # before responding, or the client's next connection could be queued and reset
-            with connection:
+            with connection, suppress(ConnectionError):
                 self.requests.append(request)
                 responder(connection)
 
@@ -69,9 +72,10 @@ class ScriptedVoter:
         """Return the next connection and its request. Skip the probes that a client sends if this machine is slow."""
         while True:
             connection, _ = self._listening.accept()
-            request = _read_request(connection)
-            if request.line and OWNER_PATH not in request.line:
-                return connection, request
+            with suppress(ConnectionError):
+                request = _read_request(connection)
+                if request.line and OWNER_PATH not in request.line:
+                    return connection, request
             connection.close()
 
     def _stop_listening(self) -> None:

@@ -47,7 +47,10 @@ class WebhookReceiver:
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                body = self.rfile.read(int(self.headers["Content-Length"]))
+                length = int(self.headers["Content-Length"])
+                body = self.rfile.read(length)
+                if len(body) < length:  # the sender hung up
+                    return
                 headers = {name.lower(): value for name, value in self.headers.items()}
                 status = hooks.handle(self.path, headers, body)
                 if status is not None:

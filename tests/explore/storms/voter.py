@@ -17,7 +17,7 @@ import sqlite3
 import sys
 import traceback
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -81,9 +81,9 @@ class ClientFrontend:
         self._node, self._fault, self._group = node, fault, group
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while line := await reader.readline():
-            writer.write(json.dumps(await self._answer(json.loads(line))).encode() + b"\n")
-        writer.close()
+        with closing(writer), suppress(ConnectionError):
+            while line := await reader.readline():
+                writer.write(json.dumps(await self._answer(json.loads(line))).encode() + b"\n")
 
     async def _answer(self, words: list[Any]) -> list[Any]:
         """Execute a request and return a `done`, `not_done` or `unknown` response."""

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Final
 
 import aiohttp
@@ -311,12 +312,14 @@ async def test_a_valid_token_with_a_foreign_host_or_origin_changes_nothing(house
 async def test_rejected_requests_appear_in_the_audit_log_within_scope(
     house: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(refusals, "SUMMARY_INTERVAL_S", 0.05)
+    interval_over = asyncio.Event()  # a short real interval could split the rejections between two summaries
+    monkeypatch.setattr(refusals, "asyncio", SimpleNamespace(sleep=lambda _: interval_over.wait()))
     marker = "marker-of-a-secret"
     assert (await house.ask("management", "GET", f"/v1/{marker}?a={marker}", marker))[0] == 401
     for _ in range(2):
         assert (await house.ask("management", "POST", "/v1/freeze", house.tokens[f"operator-{BOUND}"], {}))[0] == 403
     assert (await house.ask("management", "POST", "/v1/freeze", house.tokens["viewer"], {}))[0] == 403
+    interval_over.set()
 
     async def trail(holder: str) -> list[tuple[str, str]]:
         status, text = await house.ask("management", "GET", "/v1/events", house.tokens[holder])
