@@ -67,7 +67,6 @@ def regenerate_tables(page: str) -> str:
         "outcomes": outcomes,
         "run_states": diagrams.draw_run_states,
         "attempt_path": diagrams.draw_attempt_path,
-        "trusted_sizes": lambda: trusted_files.sizes_table(page),
         "named_files": lambda: trusted_files.named_files_table(page),
         "chart_values": lambda: _markdown_table(chart_reference.HEADS, chart_reference.rows()),
         **{name: partial(configuration_keys, name) for name in configuration_reference.FORMS},

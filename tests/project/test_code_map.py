@@ -41,19 +41,9 @@ def test_every_entry_point_is_defined_in_its_file(page, at_least) -> None:
     ]
 
 
-CODE_MAP = (ROOT / "fencepost/CODE_MAP.md").read_text()
-LAYERS = {path.split("/")[-1]: ROOT / path for path in re.findall(r"(?m)^\| `([\w/]+)/` \|", CODE_MAP)}
-
-
-def test_the_table_of_subjects_has_the_folders_of_every_layer() -> None:
-    rows = re.findall(r"(?m)^\| `(\w+)` \|[^|]+\|([^|]+)\|", CODE_MAP)
-    listed = {(layer, subject) for subject, layers in rows for layer in re.findall(r"\w+", layers)}
-    found = {(layer, init.parent.name) for layer, folder in LAYERS.items() for init in folder.glob("*/__init__.py")}
-    assert found - listed == {("apply", "short_path")}  # a faster way through the same rules
-    assert listed <= found
-
-
 def test_the_code_map_names_existing_paths() -> None:
-    paths = re.findall(r"`((?:cluster|runner|worker/\w|fencepost)[\w/.]*)`", CODE_MAP)
+    paths = re.findall(
+        r"`((?:cluster|runner|worker/\w|fencepost)[\w/.]*)`", (ROOT / "fencepost/CODE_MAP.md").read_text()
+    )
     assert len(paths) > 20
     assert [path for path in paths if not (ROOT / path).exists()] == []

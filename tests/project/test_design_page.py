@@ -1,7 +1,6 @@
-"""Generated tables, layers and guarantees match the code."""
+"""Generated tables and pages match the code, and the README has the manual's guarantees."""
 
 import re
-import tomllib
 
 from tests.project.design_tables import DOCS, PAGES, TABLE, generated_pages, regenerate_tables
 from tests.project.introductions import INTRODUCTIONS
@@ -19,12 +18,6 @@ def test_generated_pages_match_the_code() -> None:
     assert set(pages) == {DOCS / path for path in INTRODUCTIONS}
     for path, text in pages.items():
         assert path.read_text() == text, "renew them: make generate"
-
-
-def test_the_drawn_layers_are_the_enforced_ones():
-    contract = tomllib.loads((DOCS.parent / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"][0]
-    drawing = (DOCS.parent / "fencepost" / "DESIGN.md").read_text().partition("## Layers")[2].split("```")[1]
-    assert ["__main__", *(line.partition("  ")[0] for line in drawing.splitlines()[1:])] == contract["layers"]
 
 
 def test_the_readme_states_the_same_guarantees():

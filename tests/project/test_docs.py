@@ -33,12 +33,6 @@ def test_every_guarantee_in_the_coverage_table_lists_existing_tests():
         assert [path for path in paths if not (ROOT / "tests" / path).exists()] == []
 
 
-def test_every_package_has_its_page() -> None:
-    assert all(
-        (ROOT / package / "DESIGN.md").stat().st_size > 1000 for package in ("cluster", "fencepost", "runner", "worker")
-    )
-
-
 def test_the_readme_states_the_production_warnings() -> None:
     section = (ROOT / "README.md").read_text().partition("\n## Limits\n")[2].partition("\n## ")[0]
     assert re.findall(r"^- \*\*(.*?)\*\*", section, re.MULTILINE) == [

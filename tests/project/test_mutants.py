@@ -2,6 +2,7 @@
 
 import ast
 import re
+from collections.abc import Iterator
 
 import pytest
 
@@ -28,19 +29,30 @@ def test_every_mutant_breaks_a_stated_invariant_guarantee_or_hazard() -> None:
     assert {fault.name: fault.breaks for fault in (*FAULTS, *PRODUCT) if fault.breaks not in STATED} == {}
 
 
-@pytest.mark.parametrize("fault", [*FAULTS, *PRODUCT], ids=lambda fault: fault.name)
-def test_a_mutant_matches_the_source_and_names_an_existing_check(fault: Fault) -> None:
-    assert misfits(fault) == []
-    assert fault.test or fault.walk, "CI needs a repeatable check: simulator seeds change with the code"
+def find_problems(fault: Fault) -> Iterator[str]:
+    yield from misfits(fault)
     if fault.test:
         file, _, function = fault.test.partition("[")[0].partition("::")
-        assert (f"def {function}(" if function else "def test_") in (ROOT / "tests" / file).read_text()
+        path = ROOT / "tests" / file
+        if not path.exists() or (f"def {function}(" if function else "def test_") not in path.read_text():
+            yield f"{fault.test} does not exist"
+    elif not fault.walk:
+        yield "it needs a test or a walk, because simulator seeds change with the code"
     texts = {edit.file: (ROOT / edit.file).read_text() for edit in fault.edits}
     for edit in fault.edits:
-        assert edit.find != edit.put
+        if edit.find == edit.put:
+            yield f"an edit of {edit.file} changes nothing"
         texts[edit.file] = texts[edit.file].replace(edit.find, edit.put)
-    for text in texts.values():
-        ast.parse(text)
+    for file, text in texts.items():
+        try:
+            ast.parse(text)
+        except SyntaxError as error:
+            yield f"it breaks the syntax of {file}: {error}"
+
+
+def test_a_mutant_matches_the_source_and_names_an_existing_check() -> None:
+    problems = [f"{fault.name}: {problem}" for fault in (*FAULTS, *PRODUCT) for problem in find_problems(fault)]
+    assert not problems, "\n".join(problems)
 
 
 @pytest.mark.parametrize("number", HAZARDS)

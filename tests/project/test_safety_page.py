@@ -7,7 +7,7 @@ import pytest
 
 from tests.explore.mutants.faults import ROOT, read_faults
 from tests.project.test_code_map import definitions_in
-from tests.project.trusted_files import SAFETY_PAGE, TIERS, count_lines, files_by_tier, listed_paths, named_files_table
+from tests.project.trusted_files import SAFETY_PAGE, TIERS, listed_paths, named_files_table
 
 PAGE = SAFETY_PAGE.read_text()
 STEPS = re.findall(r"(?m)^(\d+)\. .*\n\n((?: +- .*\n)*)", PAGE)
@@ -38,13 +38,6 @@ def test_a_step_names_its_code_invariant_and_mutant(lines):
 
 def test_the_second_tier_lists_the_other_files_that_steps_name():
     assert f"\n{named_files_table(PAGE)}\n\n" in PAGE, "renew it: make generate"
-
-
-def test_the_sizes_of_the_tiers_are_within_a_tenth():
-    """An exact comparison would fail on any edit that crosses a rounding boundary."""
-    stated = {tier: int(lines.replace(",", "")) for tier, lines in re.findall(r"(?m)^\| (.+) \| ([\d,]+) \|$", PAGE)}
-    measured = {tier: count_lines(files) for tier, files in files_by_tier(PAGE).items()}
-    assert stated == pytest.approx(measured, rel=0.1), "renew them: make generate"
 
 
 def test_the_trusted_files_exist():

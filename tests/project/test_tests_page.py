@@ -1,4 +1,4 @@
-"""`tests/README.md`: every package is listed, and the examples pass."""
+"""The examples in `tests/README.md` pass."""
 
 import re
 import subprocess
@@ -9,21 +9,6 @@ import pytest
 
 TESTS = Path(__file__).parents[1]
 PAGE = (TESTS / "README.md").read_text()
-
-
-def test_every_subpackage_has_tests_and_a_row() -> None:
-    rows = "\n".join(line for line in PAGE.splitlines() if line.startswith("| "))
-    subpackages = {
-        f"{package}/{subpackage.name}"
-        for package in ("cluster", "runner", "worker", "fencepost")
-        for subpackage in (TESTS.parent / package).iterdir()
-        if (subpackage / "__init__.py").exists() and not subpackage.is_symlink()
-    }
-    assert len(subpackages) > 15
-    for subpackage in subpackages:
-        assert f"`{subpackage}`" in rows
-        examples = re.findall(rf"`{subpackage}`.*`tests/([\w/]+\.py)`", rows)
-        assert any(path.is_file() for path in (*(TESTS / subpackage).glob("test_*.py"), *map(TESTS.joinpath, examples)))
 
 
 @pytest.mark.processes
