@@ -7,8 +7,8 @@ JOBS ?= $(if $(filter test-integration,$@),4,3)
 # The supported versions before the gate's. Each is a part, because a journal records a test only once.
 OTHER_PYTHONS := python3.11 python3.12 python3.13 python3.14
 # A release needs these parts. The others look for new faults or nearly repeat the gate, in .github/workflows/search.yml.
-RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) lowest-quick model mutants
-PARTS := $(RELEASE_PARTS) storms seeds pairs soak newest python lowest
+RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) lowest-quick
+PARTS := $(RELEASE_PARTS) model mutants storms seeds pairs soak newest python lowest
 PART ?= $(PARTS)
 # Debian's, on which the Debian package runs.
 OLDEST_PYTHON ?= /usr/bin/python3
@@ -30,7 +30,7 @@ help:
 	@echo "make test               Run the quick tests"
 	@echo "make test-integration   Run the rest of the CI gate: slower tests, real processes, upgrades (.ci/install installs what they need)"
 	@echo "make test-extended      Run the tests outside the gate (PART=one of: $(PARTS); needs .ci/install --extended)"
-	@echo "make release-check      Run the gate and the repeatable extended parts; resumes (PART=gate or others runs only those)"
+	@echo "make release-check      Run the gate and the parts that a release needs; resumes (PART=gate or others runs only those)"
 	@echo "make release-report     Report the stored results of the release check, without running anything"
 	@echo "make durations          Measure the tests, and choose the quick ones again (TEST_JOURNAL=file reuses a gate's journal)"
 	@echo "make check              Run ruff, mypy, import-linter and pip check"

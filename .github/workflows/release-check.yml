@@ -1,4 +1,4 @@
-# Runs each part of the release check as a job of its own. Started again on the same commit, a part resumes.
+# Runs each part of the release check as a job of its own. Started again on the same files, a part resumes.
 name: Release check
 
 on:
@@ -13,7 +13,7 @@ jobs:
       fail-fast: false
       matrix:
         part:
-          [gate, host, exhaustive, exclusive, vm, python3.11, python3.12, python3.13, python3.14, lowest-quick, model, mutants]
+          [gate, host, exhaustive, exclusive, vm, python3.11, python3.12, python3.13, python3.14, lowest-quick]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The tests need root on Debian 12, and create namespaces and mounts.
@@ -38,11 +38,12 @@ jobs:
         with:
           init-shell: none
 
+      # The key names no commit, because the check itself decides which stored results apply.
       - uses: actions/cache/restore@v5
         with:
           path: build/release-check
-          key: release-check-${{ github.sha }}-${{ matrix.part }}-run-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: release-check-${{ github.sha }}-${{ matrix.part }}-run-
+          key: release-check-${{ matrix.part }}-run-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: release-check-${{ matrix.part }}-run-
       # The runner has only cgroup v2, and the tests' kubelet needs v1. The report lists each test left out.
       - name: Run the part, without real Kubernetes nodes
         timeout-minutes: 340 # leaves time to save the journal
@@ -53,7 +54,7 @@ jobs:
         if: always()
         with:
           path: build/release-check
-          key: release-check-${{ github.sha }}-${{ matrix.part }}-run-${{ github.run_id }}-${{ github.run_attempt }}
+          key: release-check-${{ matrix.part }}-run-${{ github.run_id }}-${{ github.run_attempt }}
       - name: Upload the part's result
         uses: actions/upload-artifact@v7
         if: always()
@@ -70,7 +71,6 @@ jobs:
           path: build/failures
           if-no-files-found: ignore
 
-  # Only this job gives the verdict, because one part may pass a test that another skips.
   report:
     needs: part
     if: ${{ !cancelled() }}

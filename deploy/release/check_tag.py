@@ -3,14 +3,16 @@
 import argparse
 import re
 import sys
+from email.utils import format_datetime, parsedate_to_datetime
 from pathlib import Path
 
+DEBIAN_CHANGELOG = "deploy/debian/changelog"
 # The first match in each file is its current version.
 VERSIONS = (
     ("pyproject.toml", r'^version = "(.+)"'),
     ("deploy/helm/fencepost/Chart.yaml", r"^version: (\S+)"),
     ("deploy/helm/fencepost/Chart.yaml", r'^appVersion: "(.+)"'),
-    ("deploy/debian/changelog", r"^fencepost \((.+)-\d+\)"),
+    (DEBIAN_CHANGELOG, r"^fencepost \((.+)-\d+\)"),
     ("CHANGELOG.md", r"^## (\S+)"),
 )
 UPGRADE_GUIDE = "docs/operate/upgrade.md"
@@ -37,7 +39,20 @@ def find_problems(tag: str) -> list[str]:
             f"{UPGRADE_GUIDE} has no date for {version}."
             " In the table of releases, give it `This release (YYYY-MM-DD)` in place of a commit."
         )
+
+    if not has_valid_debian_date(Path(DEBIAN_CHANGELOG).read_text(encoding="utf-8")):
+        problems.append(f"{DEBIAN_CHANGELOG} needs a date after the previous entry's. Use the output of `date -R`.")
     return problems
+
+
+def has_valid_debian_date(changelog: str) -> bool:
+    """Return whether the newest entry has a real date with its weekday, later than the entry before it."""
+    newest, previous, *_ = re.findall(r"^ -- .+>  (.*)$", changelog, re.MULTILINE)
+    try:
+        date = parsedate_to_datetime(newest)
+    except ValueError:
+        return False
+    return date.tzinfo is not None and format_datetime(date) == newest and date > parsedate_to_datetime(previous)
 
 
 if __name__ == "__main__":

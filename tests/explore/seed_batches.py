@@ -1,4 +1,4 @@
-"""The seeds that each simulator runs beyond the gate: fixed ones in the release check, and fresh ones in the search."""
+"""The seeds that each simulator runs in the scheduled search: fixed ones, and as many fresh ones."""
 
 import os
 from random import SystemRandom

@@ -78,6 +78,8 @@ def test_the_gate_tests_the_promises():
         ("a.py::test_unlisted", {"vm", "host", "processes"}, "vm"),
         ("tests/explore/storms/test_storms.py::test_a", {"random", "processes"}, "storms"),
         ("tests/explore/mutants/test_kills.py::test_a", {"exhaustive", "host"}, "mutants"),
+        ("tests/explore/simulate/test_seeds.py::test_a[fixed-1-to-5]", {"exhaustive"}, "seeds"),
+        ("tests/upgrades/test_busy_clusters.py::test_a", {"exhaustive", "host"}, "exhaustive"),
         ("tests/explore/mutants/test_new.py::test_a", set(), "quick"),
     ],
 )

@@ -1,7 +1,8 @@
 """`make release-check`: runs the gate and every repeatable part on one commit.
 
-Each part keeps a journal in build/release-check/COMMIT, so repeating the command resumes it and retries what did not
-pass. The parts share no file there, so they can run on separate machines, whose folders are then copied together.
+Each part keeps a journal in build/release-check/HASH, named after the commit's files (`inputs.py`). Repeating the command
+on the same files resumes the part and retries what did not pass. The parts share no file there, so they can run on
+separate machines, whose folders are then copied together.
 """
 
 import argparse
@@ -13,6 +14,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.release.inputs import hash_inputs
 from tests.release.journal import Entry, left_out_reason, read_journal
 
 ROOT = Path(__file__).parents[2]
@@ -24,7 +26,7 @@ OPTIONAL_MARKERS = ("real_node", "vm")
 class Part:
     """The stored result of a part. `exit_code` is None until it has run to its end.
 
-    `elapsed_s` is the wall time of all its runs on that commit.
+    `commit` is the one on which it last ran, and `elapsed_s` is the wall time of all its runs.
     """
 
     name: str
@@ -37,30 +39,25 @@ class Part:
         return {test: entry.reason for test, entry in self.entries.items() if entry.outcome == outcome}
 
 
-def load_part(folder, name, commits):
-    """Return a part's result on the first of these commits on which it has started."""
-    for commit in commits:
-        status = folder / commit / f"{name}.status"
-        if status.exists():
-            stored = json.loads(status.read_text())
-            entries = read_journal(status.with_name(f"{name}.jsonl"))
-            return Part(name, commit, stored["exit_code"], entries, stored["elapsed_s"])
-    return Part(name, None, None, {})
+def load_part(results, name):
+    status = results / f"{name}.status"
+    if not status.exists():
+        return Part(name, None, None, {})
+    return Part(name, entries=read_journal(results / f"{name}.jsonl"), **json.loads(status.read_text()))
 
 
-def run_part(folder, name, commit, command, *, without=""):
-    """Run a part, unless it has passed on this commit."""
-    earlier = load_part(folder, name, [commit])
+def run_part(results, name, commit, command, *, without=""):
+    """Run a part, unless the folder `results` shows that it has passed."""
+    earlier = load_part(results, name)
     if earlier.exit_code == 0 and not earlier.tests("skipped"):
         return
-    results = folder / commit
     results.mkdir(parents=True, exist_ok=True)
     started_s = time.monotonic()
 
     def store(exit_code):
         elapsed_s = earlier.elapsed_s + time.monotonic() - started_s
         draft = results / f"{name}.draft"
-        draft.write_text(json.dumps({"exit_code": exit_code, "elapsed_s": elapsed_s}))
+        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code, "elapsed_s": elapsed_s}))
         draft.replace(results / f"{name}.status")
 
     exit_code = None
@@ -75,11 +72,8 @@ def run_part(folder, name, commit, command, *, without=""):
 def summarize(parts, commit, without=""):
     """Return the report's lines, and whether every part has passed.
 
-    A skipped test fails the check, unless it has a marker in `without`, or another part passed it, as the newest
-    Python does for its own features.
+    A skipped test fails the check, unless it has a marker in `without`.
     """
-    passed = {test for part in parts for test in part.tests("passed")}
-    passed |= {test.partition("::")[0] for test in passed}  # a module that was skipped whole, and has since run
     lines = [f"commit {commit}"]
     left_out_reasons = set(map(left_out_reason, without.split(",")))
     left_out = []
@@ -87,8 +81,9 @@ def summarize(parts, commit, without=""):
     for part in parts:
         lines.append(describe_totals(part, commit))
         problems += [f"{part.name}: {each}" for each in find_failures(part, left_out_reasons)]
+        passed_modules = {test.partition("::")[0] for test in part.tests("passed")}
         for test, reason in part.tests("skipped").items():
-            if test in passed:
+            if test in passed_modules:  # it was skipped whole, and has since run
                 continue
             if reason in left_out_reasons:
                 left_out.append(f"{part.name}: LEFT OUT {test}")
@@ -105,7 +100,7 @@ def summarize(parts, commit, without=""):
 
 def describe_totals(part, commit):
     totals = ", ".join(f"{len(part.tests(outcome)):,} {outcome}" for outcome in ("passed", "failed", "skipped"))
-    earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
+    earlier = f", kept from commit {part.commit}" if part.commit not in {None, commit} else ""
     return f"{part.name:<12} {totals} in {part.elapsed_s / 60:.0f} min{earlier}"
 
 
@@ -136,22 +131,21 @@ def main():
         return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()
 
     if changes := git("status", "--porcelain"):
-        parser.error(f"results are recorded by commit, so commit or remove these changes first:\n{changes}")
-    # Only an ancestor's result can stand in for a part that a fix did not reach.
-    history = [each[:8] for each in git("rev-list", "HEAD").split()]
-    commit, folder = history[0], ROOT / "build" / "release-check"
+        parser.error(f"results are recorded for committed files, so commit or remove these changes first:\n{changes}")
+    commit = git("rev-parse", "--short=8", "HEAD")
+    results = ROOT / "build" / "release-check" / hash_inputs(ROOT)
 
     try:
         for name in names if options.only is None else options.only:
             command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
-            run_part(folder, name, commit, command, without=options.without)
-            print(f"\n{describe_totals(load_part(folder, name, [commit]), commit)}", flush=True)
+            run_part(results, name, commit, command, without=options.without)
+            print(f"\n{describe_totals(load_part(results, name), commit)}", flush=True)
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")
-    lines, has_passed = summarize([load_part(folder, name, history) for name in names], commit, options.without)
+    lines, has_passed = summarize([load_part(results, name) for name in names], commit, options.without)
     print(*lines, sep="\n")
     if options.only:  # a job that runs some parts answers for those alone
-        has_passed = all(load_part(folder, name, [commit]).exit_code == 0 for name in options.only)
+        _, has_passed = summarize([load_part(results, name) for name in options.only], commit, options.without)
     return 0 if has_passed else 1
 
 

@@ -13,7 +13,7 @@ from tests.explore.seed_batches import batches
 from tests.release.check import ROOT, Part, load_part, run_part, summarize
 from tests.release.journal import Entry, read_journal
 from tests.support.failures import FAILURES
-from tests.support.tiers import EXTENDED, tier_of
+from tests.support.tiers import EXTENDED
 
 SUITE = """
 import os
@@ -61,20 +61,15 @@ def test_seeds(batch, request):
     with request.path.with_name("ran").open("a") as file:
         print(*batch.draw(), file=file)
 """
-BUSY_SUITE = """
-import subprocess, sys
+SUITE_WITH_A_CRASH = """
+import os, subprocess, sys
 
 def test_idle(): pass
+def test_crash(): os._exit(9)
+def test_passed_earlier(): assert False
 
 def test_busy_child():
-    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.3: pass"], check=True)
-"""
-SUITE_WITH_A_CRASH = """
-import os
-
-def test_before(): pass
-def test_crash(): os._exit(9)
-def test_after(): pass
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.2: pass"], check=True)
 """
 PARTIAL = "A partial check passed. It does not cover the tests marked LEFT OUT."
 PASSED, FAILED, SKIPPED = Entry("passed"), Entry("failed"), Entry("skipped", "needs root")
@@ -95,38 +90,37 @@ def dry_run(command, **variables):
     return subprocess.check_output([*shlex.split(command), "--dry-run"], cwd=ROOT, env=env, text=True)
 
 
-@pytest.mark.parametrize("workers", [0, 2])
-def test_a_part_resumes_on_its_commit_and_keeps_that_result_beside_another(tmp_path, workers):
-    command = suite_command(tmp_path, SUITE, workers)
+def test_a_part_resumes_and_keeps_its_result(tmp_path):
+    command = suite_command(tmp_path, SUITE)
 
     def run(commit):
         (tmp_path / "ran").write_text("")
         run_part(tmp_path, "host", commit, command)
-        return sorted((tmp_path / "ran").read_text().split()), summarize(
-            [load_part(tmp_path, "host", [commit])], commit
-        )
+        return (tmp_path / "ran").read_text().split(), load_part(tmp_path, "host")
 
-    everything, (lines, has_passed) = run("a")
-    assert (len(everything), has_passed) == (4, False)
-    assert "host: FAILED test_suite.py::test_cleanup" in lines
-    assert "host: SKIPPED test_suite.py::test_needs_root: needs root" in lines
+    everything, first = run("a")
+    assert (len(everything), first.exit_code) == (4, 9)
+    assert [*first.tests("failed")] == ["test_suite.py::test_cleanup"]
+    assert first.tests("skipped") == {"test_suite.py::test_needs_root": "needs root"}
     (tmp_path / "fixed").touch()
-    first_run_s = load_part(tmp_path, "host", ["a"]).elapsed_s
-    retried, (report, has_passed) = run("a")
-    assert (retried, has_passed) == (["test_cleanup", "test_last", "test_needs_root"], True)
-    assert re.fullmatch(r"host +4 passed, 0 failed, 0 skipped in \d+ min", report[1])
-    assert load_part(tmp_path, "host", ["a"]).elapsed_s > first_run_s > 0
-    assert run("b")[0] == everything
-    assert run("a") == ([], (report, True))
-    assert load_part(tmp_path, "host", ["c", "b", "a"]).commit == "b"
+    retried, second = run("a")
+    assert retried == ["test_cleanup", "test_needs_root", "test_last"]
+    assert (second.exit_code, len(second.tests("passed"))) == (0, 4)
+    assert second.elapsed_s > first.elapsed_s > 0
+    assert run("b") == ([], second)
 
 
-def test_the_tests_after_a_crash_still_run(tmp_path):
+def test_xdist_workers_leave_out_passed_tests_report_cpu_time_and_outlast_a_crash(tmp_path):
+    (tmp_path / "host.jsonl").write_text('["test_suite.py::test_passed_earlier", "passed"]')
     run_part(tmp_path, "host", "a", suite_command(tmp_path, SUITE_WITH_A_CRASH, workers=1))
-    outcomes = {
-        test.partition("::")[2]: entry.outcome for test, entry in load_part(tmp_path, "host", ["a"]).entries.items()
+    entries = {test.partition("::")[2]: entry for test, entry in load_part(tmp_path, "host").entries.items()}
+    assert {test: entry.outcome for test, entry in entries.items()} == {
+        "test_passed_earlier": "passed",
+        "test_idle": "passed",
+        "test_crash": "failed",
+        "test_busy_child": "passed",
     }
-    assert outcomes == {"test_before": "passed", "test_crash": "failed", "test_after": "passed"}
+    assert entries["test_idle"].cpu_s < 0.2 <= entries["test_busy_child"].cpu_s
 
 
 @pytest.mark.parametrize(
@@ -146,11 +140,11 @@ def test_anything_but_a_pass_fails_the_check(part, problem, without):
     assert (problem in lines, has_passed) == (True, False)
 
 
-def test_a_skip_is_covered_by_another_part_and_an_earlier_commit_is_named():
-    parts = [Part("gate", "b", 0, {"t": PASSED, "u": SKIPPED}), Part("python", "a", 0, {"u": PASSED}, 130.0)]
+def test_a_result_that_was_kept_names_its_commit():
+    parts = [Part("gate", "b", 0, {"t": PASSED}), Part("host", "a", 0, {"u": PASSED}, 130.0)]
     lines, has_passed = summarize(parts, "b")
     assert (lines[2], has_passed) == (
-        "python       1 passed, 0 failed, 0 skipped in 2 min, at the earlier commit a",
+        "host         1 passed, 0 failed, 0 skipped in 2 min, kept from commit a",
         True,
     )
 
@@ -161,12 +155,11 @@ def test_a_skipped_module_fails_the_check_until_its_tests_have_run():
     assert summarize([Part("host", "a", 0, skipped | {"b.py::t": PASSED})], "a")[1]
 
 
-@pytest.mark.parametrize("workers", [0, 2])
-def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, workers):
-    command = suite_command(tmp_path, SUITE_WITH_A_NODE, workers)
+def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path):
+    command = suite_command(tmp_path, SUITE_WITH_A_NODE)
 
     def report(without=""):
-        lines, has_passed = summarize([load_part(tmp_path, "host", ["a"])], "a", without)
+        lines, has_passed = summarize([load_part(tmp_path, "host")], "a", without)
         return lines[2:], has_passed
 
     run_part(tmp_path, "host", "a", command, without="real_node")
@@ -197,30 +190,23 @@ def test_more_fresh_seeds_extend_a_part_that_has_passed(tmp_path):
     assert count_seeds("11") == 3
 
 
-def batches_in(tier, default):
-    return [each.values[0] for each in batches(default) if tier_of("", {mark.name for mark in each.marks}, ()) == tier]
+def batches_marked(marker, default):
+    return [each.values[0] for each in batches(default) if marker in {mark.name for mark in each.marks}]
 
 
 @pytest.mark.parametrize("default", [4, 60, 400])
 def test_the_batches_have_each_seed_once(monkeypatch, default):
     monkeypatch.setenv("FRESH_SEEDS", "1001")
-    assert [each for batch in batches_in("seeds", default) for each in batch.positions] == list(range(1_001))
+    assert [each for batch in batches_marked("random", default) for each in batch.positions] == list(range(1_001))
 
 
-def test_the_release_check_has_fixed_seeds_and_the_search_fresh_ones(monkeypatch):
-    def draw(tier):
-        return [seed for batch in batches_in(tier, 60) for seed in batch.draw()]
+def test_only_the_random_batches_draw_fresh_seeds(monkeypatch):
+    def draw(marker):
+        return [seed for batch in batches_marked(marker, 60) for seed in batch.draw()]
 
     monkeypatch.setenv("FRESH_SEEDS", "30")
     assert draw("exhaustive") == list(range(1_000, 1_060))
-    assert draw("seeds") != draw("seeds")
-
-
-@pytest.mark.parametrize("workers", [0, 1])
-def test_the_journal_has_the_cpu_time_of_a_test_and_its_children(tmp_path, workers):
-    run_part(tmp_path, "host", "a", suite_command(tmp_path, BUSY_SUITE, workers))
-    idle, busy = load_part(tmp_path, "host", ["a"]).entries.values()
-    assert idle.cpu_s < 0.3 <= busy.cpu_s
+    assert draw("random") != draw("random")
 
 
 def job_of(workflow):
@@ -243,7 +229,7 @@ def test_every_test_run_of_every_part_writes_the_journal():
 def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     checked = dry_run("make release-check").partition("tests.release.check")[2].split()
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
-    assert searched == ["storms", "seeds", "pairs", "soak", "newest", "python", "lowest"]
+    assert searched == ["model", "mutants", "storms", "seeds", "pairs", "soak", "newest", "python", "lowest"]
     assert job_of("release-check.yml")["strategy"]["matrix"]["part"] == ["gate", *checked]
     pythons = [f"python{version}" for version in supported_pythons()[:-1]]  # the gate has the newest
     assert sorted(checked + searched) == sorted([*EXTENDED, *pythons, "python", "lowest", "lowest-quick", "newest"])

@@ -55,6 +55,9 @@ def test_only_the_tag_of_the_current_version_is_accepted(release, tag, exit_code
         (CHART, '^appVersion: "', 'appVersion: "9', "but the tag is"),
         (CHART, "^appVersion.*", "", "has no version"),
         ("deploy/debian/changelog", r"\(", "(9", "but the tag is"),
+        ("deploy/debian/changelog", ">  .*", ">  Fri, 31 Jan 2030 12:00:00 +0000", "needs a date"),  # a Thursday
+        ("deploy/debian/changelog", ">  .*", ">  Sat, 30 Feb 2030 12:00:00 +0000", "needs a date"),
+        ("deploy/debian/changelog", ">  .*", ">  Wed, 01 Jan 2020 12:00:00 +0000", "needs a date"),
         ("CHANGELOG.md", "^## ", "## 99.0.0 (unreleased)\n## ", "but the tag is"),
         ("CHANGELOG.md", "2030-01-31", "unreleased", "has no date"),
         (UPGRADE_GUIDE, r"This release \(2030-01-31\)", "Unreleased", "has no date"),

@@ -16,8 +16,14 @@ TIERS_BY_PATH = {
     "tests/explore/mutants/": "mutants",
     "tests/explore/storms/test_storms.py": "storms",
     "tests/explore/search/test_full_walks.py": "model",
+    "tests/explore/once/": "model",
+    "tests/explore/test_component_seeds.py": "seeds",
+    "tests/explore/simulate/test_seeds.py": "seeds",
+    "tests/explore/simulate/test_wrong_clock.py::test_further_seeds": "seeds",
+    "tests/explore/simulate/test_adoption.py::test_fixed_seeds": "seeds",
+    "tests/explore/simulate/test_bursts.py::test_fixed_seeds": "seeds",
 }
-"""The random and exhaustive tests that form a tier of their own, by the prefix of their node ID."""
+"""The random and exhaustive tests that belong to the scheduled search, by the prefix of their node ID."""
 TIERS_BY_MARKER = {"vm": "vm", "exclusive": "exclusive", "random": "seeds", "exhaustive": "exhaustive"}
 """The markers that keep a test out of the gate. The first that a test has decides."""
 
