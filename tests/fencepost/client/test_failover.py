@@ -1,4 +1,5 @@
 import signal
+import socket
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -210,12 +211,9 @@ def test_an_endless_response_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_a_missing_response_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.client.operator_calls.READ_TIMEOUT_S", 0.05)
-    given_up = threading.Event()
-    with ScriptedVoter(lambda _: _until(given_up)) as voter:
-        with pytest.raises(Uncertain, match="TimeoutError"):
-            client(voter.url).change(CANCEL, KEY)
-        given_up.set()
+    monkeypatch.setattr("fencepost.client.operator_calls.READ_TIMEOUT_S", 0.01)
+    with socket.create_server(("127.0.0.1", 0)) as mute, pytest.raises(Uncertain, match="TimeoutError"):
+        client(f"http://127.0.0.1:{mute.getsockname()[1]}").change(CANCEL, KEY)
 
 
 @pytest.fixture
