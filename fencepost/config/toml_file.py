@@ -62,9 +62,9 @@ class TomlFile:
 
     @classmethod
     def parse(cls, path: Path, text: str) -> Self:
-        """Parse the text of a file; raises InputError if it exceeds a limit or is not valid TOML."""
-        if exceeded := toml_syntax.exceeded_limit(text):
-            raise TomlError(path, *exceeded)
+        """Parse the text of a file; raises InputError if it exceeds a limit, is ambiguous or is not valid TOML."""
+        if problem := toml_syntax.exceeded_limit(text) or toml_syntax.ambiguous_escape(text):
+            raise TomlError(path, *problem)
         try:
             return cls(path, text, tomllib.loads(text))
         except ValueError as error:  # TOMLDecodeError, or an integer with thousands of digits
@@ -76,7 +76,7 @@ class TomlFile:
         return LineIndex(self._text)
 
     def line_of(self, keys: Keys) -> int | None:
-        """Return the last line, counted from 1, of the first statement that defines a path."""
+        """Return the line, counted from 1, on which the first definition of a path begins."""
         return self.lines.line_of(keys)
 
     def literal(self, keys: Keys) -> str:

@@ -7,13 +7,21 @@ import re
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, cached_property
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from fencepost.config.toml_syntax import STRING_OR_COMMENT
 
 Keys = tuple[str | int, ...]
 
 _TOKEN: Final = re.compile(STRING_OR_COMMENT + r"|(?P<end>\n\s*+)|(?P<open>[\[{])|(?P<close>[\]}])")
+_WORD: Final = re.compile(STRING_OR_COMMENT + r"""|[\[\]{},=\n]|[^\[\]{},="'#\s]++""")
+
+
+class _Item(NamedTuple):
+    """A key or array element: the line of its statement on which it begins, counted from 0, and the items inside it."""
+
+    line: int
+    items: dict[str | int, _Item]
 
 
 class LineIndex:
@@ -23,7 +31,7 @@ class LineIndex:
         """Prepare to split valid TOML into statements. It is read only as far as a lookup requires."""
         self._unread = _statements_with_tables(text)
         self._read: list[tuple[int, Keys, str]] = []
-        self._parse = cache(tomllib.loads)
+        self._locate = cache(_locate_items)
 
     def _statements(self) -> Iterator[tuple[int, Keys, str]]:
         """Yield each statement with its line and table, from the start of the file."""
@@ -33,15 +41,15 @@ class LineIndex:
             yield statement
 
     def line_of(self, keys: Keys) -> int | None:
-        """Return the last line, counted from 1, of the first statement that defines a path; None if it is absent."""
+        """Return the line, counted from 1, on which the first definition of a path begins; None if it is absent."""
         if not keys:
             return 1
         for line, table, statement in self._statements():
             if statement.startswith("["):
                 if table[: len(keys)] == keys:
                     return line
-            elif keys[: len(table)] == table and _has_path(self._parse(statement), keys[len(table) :]):
-                return line
+            elif keys[: len(table)] == table and (item := _find(self._locate(statement), keys[len(table) :])):
+                return line + item.line
         return None
 
     def is_below_header(self, table: Keys, key: str) -> bool:
@@ -49,9 +57,10 @@ class LineIndex:
         return (table, key) in self._header_keys
 
     @cached_property
-    def _header_keys(self) -> set[tuple[Keys, str]]:
+    def _header_keys(self) -> set[tuple[Keys, str | int]]:
         """The (table path, first key component) pair of every assignment in the file."""
-        return {(table, key) for _, table, text in self._statements() if text[0] != "[" for key in self._parse(text)}
+        assignments = ((table, text) for _, table, text in self._statements() if not text.startswith("["))
+        return {(table, key) for table, text in assignments for key in self._locate(text).items}
 
 
 def replace_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str, list[tuple[str, ...]]]:
@@ -74,18 +83,46 @@ def replace_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str,
     return "".join([*parts, text[end:]]), missing
 
 
-def _has_path(value: Any, keys: Sequence[str | int]) -> bool:  # noqa: ANN401  # any TOML value
-    """Return whether the keys and indexes lead to an element of nested dicts and lists."""
+def _locate_items(assignment: str) -> _Item:
+    """Return the tree of an assignment's keys and array elements. Arrays and inline tables may span lines."""
+    root = _Item(0, {})
+    containers = [(root, "{")]  # those that are open, each with its bracket
+    item: _Item | None = None  # None until an element begins, or until the `=` after a key
+    line, key = 0, ""
+    for word in _WORD.findall(assignment):
+        parent, bracket = containers[-1]
+        if word in {"]", "}"}:
+            item, _ = containers.pop()
+        elif word == ",":
+            item = None
+        elif word == "=":
+            item = parent
+            for part in _header_path(tomllib.loads(f"[{key}]")):
+                item = item.items.setdefault(part, _Item(line, {}))
+            key = ""
+        elif item is None and not word.startswith(("#", "\n")):
+            if bracket == "[":
+                item = parent.items[len(parent.items)] = _Item(line, {})
+            else:
+                key += word
+        if item is not None and word in {"[", "{"}:
+            containers.append((item, word))
+            item = None
+        line += word.count("\n")
+    return root
+
+
+def _find(item: _Item, keys: Keys) -> _Item | None:
+    """Return the item at a path below `item`, if there is one."""
     for key in keys:
-        listed = isinstance(value, list) and isinstance(key, int) and key < len(value)
-        if not listed and not (isinstance(value, dict) and key in value):
-            return False
-        value = value[key]
-    return True
+        if key not in item.items:
+            return None
+        item = item.items[key]
+    return item
 
 
 def _statements_with_tables(text: str) -> Iterator[tuple[int, Keys, str]]:
-    """Yield each statement's last line number, the path of the table that it opens or belongs to, and its text."""
+    """Yield each statement's first line number, the path of the table that it opens or belongs to, and its text."""
     last_index: dict[Keys, int] = {}  # the last index of each array of tables
     headers: dict[str, Sequence[str]] = {}  # parsed headers; an array of tables repeats its header
     table: Keys = ()
@@ -98,7 +135,7 @@ def _statements_with_tables(text: str) -> Iterator[tuple[int, Keys, str]]:
 
 
 def _statements(text: str) -> Iterator[tuple[int, int, str]]:
-    """Split at newlines outside strings and brackets; yield each statement's last line number, offset and text."""
+    """Split at newlines outside strings and brackets; yield each statement's first line number, offset and text."""
     line, depth, start = 1, 0, 0
 
     def statement_until(end: int) -> Iterator[tuple[int, int, str]]:
@@ -108,13 +145,10 @@ def _statements(text: str) -> Iterator[tuple[int, int, str]]:
 
     for token in _TOKEN.finditer(text):
         depth += (token["open"] is not None) - (token["close"] is not None)
-        if token["end"] is None:
-            line += token[0].count("\n")
-            continue
-        if depth == 0:
+        if token["end"] is not None and depth == 0:
             yield from statement_until(token.start())
+            line += text.count("\n", start, token.end())
             start = token.end()
-        line += token[0].count("\n")
     yield from statement_until(len(text))
 
 

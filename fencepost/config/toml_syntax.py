@@ -1,6 +1,7 @@
-"""Lexical helpers around tomllib: limits checked before parsing, hints for syntax errors, and literal values."""
+"""Lexical helpers around tomllib: checks before parsing, hints for syntax errors, and literal values."""
 
 import re
+import tomllib
 import unicodedata
 from typing import Final
 
@@ -11,17 +12,17 @@ MAX_CONTAINERS: Final = 150_000
 MAX_DIGITS: Final = 1_000
 
 # Closing quotes are optional, which keeps the scan linear on invalid input.
-# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
 STRING_OR_COMMENT: Final = (
-    r'"{3}(?:[^"\\]++|\\[\s\S]|"(?!"")|(?!))*+"{0,5}'
-    r"|'{3}(?:[^']++|'(?!'')|(?!))*+'{0,5}"
-    r'|"(?:[^"\\\n]++|\\.|(?!))*+"?'
+    r'"{3}(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}'
+    r"|'{3}(?:[^']++|'(?!''))*+'{0,5}"
+    r'|"(?:[^"\\\n]++|\\.)*+"?'
     r"|'[^'\n]*+'?"
     r"|#[^\n]*+"
 )
 _LONG_KEY: Final = re.compile(rf"(?:\.[^.=,\n]++){{{MAX_DEPTH}}}")
 _SCALAR: Final = re.compile(rf"{STRING_OR_COMMENT}|=[ \t]*+(?P<scalar>[\w+-][\w+.: -]*+)")
-_POSITION: Final = re.compile(r"(?P<message>.*) \(at (?:line (?P<line>\d+), column (?P<column>\d+)|end of document)\)")
+_ESCAPE: Final = re.compile(r"\\.")
+_BACKSLASH_HINT: Final = "; double the backslash, or put the string in 'single quotes'"
 
 
 def exceeded_limit(text: str) -> tuple[int | None, str] | None:
@@ -44,6 +45,21 @@ def exceeded_limit(text: str) -> tuple[int | None, str] | None:
     return None
 
 
+def ambiguous_escape(text: str) -> tuple[int, str] | None:
+    r"""Return the line and description of the first `\e` or `\x` escape, if any. The text need not be valid TOML.
+
+    TOML 1.1 accepts both, which would silently change a path such as `\exports` or `\x64`, or a command's own escape.
+    """
+    for string in re.finditer(STRING_OR_COMMENT, text):
+        if not string[0].startswith('"'):
+            continue
+        for escape in _ESCAPE.finditer(text, *string.span()):
+            if escape[0] in {r"\e", r"\x"}:
+                message = rf"{escape[0]} is ambiguous{_BACKSLASH_HINT}. Write a control character as in \u001b"
+                return text.count("\n", 0, escape.start()) + 1, message
+    return None
+
+
 def quote_scalars(text: str) -> str:
     """Rewrite valid TOML so that every number, boolean and date assigned to a key is a string of its source text."""
     return _SCALAR.sub(lambda match: f'= "{match["scalar"].rstrip()}"' if match["scalar"] else match[0], text)
@@ -51,15 +67,13 @@ def quote_scalars(text: str) -> str:
 
 def describe_error(text: str, error: ValueError) -> tuple[int | None, str]:
     """Return the line of a tomllib error and its message, with the likely cause. Never quotes a value."""
-    position = _POSITION.fullmatch(str(error))  # before Python 3.14, only the message has the position
-    if position is None:
+    if not isinstance(error, tomllib.TOMLDecodeError):
         return None, str(error).partition(";")[0]
-    message = position["message"][:200]
-    if position["line"] is None:
+    message = error.msg[:200]
+    if error.pos >= len(error.doc):
         return text.rstrip().count("\n") + 1, f"{message} at the end of the file"
-    number, column = int(position["line"]), int(position["column"]) - 1
-    line = text.split("\n")[number - 1].removesuffix("\r")
-    return number, message + _hint(line, column)
+    line = text.split("\n")[error.lineno - 1].removesuffix("\r")
+    return error.lineno, message + _hint(line, error.colno - 1)
 
 
 def _hint(line: str, column: int) -> str:
@@ -74,7 +88,7 @@ def _hint(line: str, column: int) -> str:
         fix = 'use a plain " instead' if "QUOTATION" in name else "remove it, or put it in quotes"
         return f": found U+{ord(character):04X} {name}; {'use a plain space instead' if character.isspace() else fix}"
     if "\\" in line[max(0, column - 2) : column]:
-        return "; double the backslash, or put the string in 'single quotes'"
+        return _BACKSLASH_HINT
     if character == "\r":
         return "; save the file with LF or CRLF line endings"
     if character and re.fullmatch(r"\s*+[\w:.+-]*+\s*+", line[:column].rpartition("=")[2]) and "=" in line[:column]:

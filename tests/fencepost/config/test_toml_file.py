@@ -1,4 +1,5 @@
 import tomllib
+from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -61,8 +62,9 @@ def parsed(text: str) -> TomlFile:
         (("schedule", 0, "name"), 4),
         (("schedule", 0, "env", "TWO"), 6),
         (("schedule", 1), 8),
-        (("schedule", 1, "name"), 10),
-        (("schedule", 1, "argv", 0), 13),
+        (("schedule", 1, "name"), 9),
+        (("schedule", 1, "argv"), 11),
+        (("schedule", 1, "argv", 0), 12),
         (("schedule", 1, "command", "timeout"), 16),
         (("schedule", 2), None),
         (("schedule", "name"), None),
@@ -74,10 +76,11 @@ def test_the_line_of_a_path(keys: Keys, line: int | None) -> None:
 
 
 def first_prefix_that_holds(text: str, keys: Keys) -> int | None:
+    """Return the fewest lines that hold the path, once the strings and brackets that they leave open are closed."""
     lines = text.split("\n")
-    for count in range(1, len(lines) + 1):
+    for count, closing in product(range(1, len(lines) + 1), ("", "]", "}", "]}", "}]}", "'''", '"""')):
         try:
-            value: Any = tomllib.loads("\n".join(lines[:count]))
+            value: Any = tomllib.loads("\n".join([*lines[:count], closing]))
             for key in keys:
                 value = value[key]
         except tomllib.TOMLDecodeError, KeyError, IndexError, TypeError:
@@ -105,9 +108,7 @@ RESTS: list[Keys] = [(), ("k",), ("j", 1), ("c",), ("e", "x"), ("c", "k"), ("d",
 
 
 @given(st.lists(entries, max_size=30), st.integers(0, 5), st.sampled_from(RESTS))
-def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
-    parts: list[str], index: int, rest: Keys
-) -> None:
+def test_the_line_is_that_of_the_shortest_prefix_that_holds_the_path(parts: list[str], index: int, rest: Keys) -> None:
     text = "\n".join(parts)
     try:
         file = parsed(text)
@@ -115,6 +116,60 @@ def test_the_line_is_that_of_the_shortest_prefix_that_parses_and_holds_the_path(
         return  # the parts do not always make a file: a key twice, a table of nothing
     keys = ("s", index, *rest)
     assert file.line_of(keys) == first_prefix_that_holds(text, keys)
+
+
+INLINE = """
+  # a comment, with = and {
+m = { # }
+  a = 1979-05-27 07:32, "b=,".c = '}',
+
+  "b=," . 'd' = [
+    [], # ,
+    { k = 1,
+      j = "#" },
+    -1.5,
+  ],
+  e = {},
+}
+z = 1
+"""
+
+
+def paths_in(value, keys=()):
+    items = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
+    for key, item in items:
+        yield (*keys, key)
+        yield from paths_in(item, (*keys, key))
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_every_item_of_a_multiline_inline_table_has_its_own_line(newline):
+    file = parsed(INLINE.replace("\n", newline))
+    lines = {keys: file.line_of(keys) for keys in paths_in(file.table)}
+    assert lines == {keys: first_prefix_that_holds(INLINE, keys) for keys in lines}
+    assert lines["m", "b=,", "d", 1, "j"] == 9
+
+
+@pytest.mark.parametrize(
+    "value", [r'"put f \exports"', r'"C:\x64"', r'"\xyz"', r'"\\\e"', r'["a", { "\e" = 1 }]', '"""\\e"""']
+)
+def test_an_escape_that_would_change_a_path_is_refused(value):
+    with pytest.raises(InputError, match=r"^f\.toml:4: .*double the backslash"):
+        parsed(f'a = """\n\\n\n"""\nb = {value}\n')
+
+
+@pytest.mark.parametrize(
+    ("value", "meaning"),
+    [
+        (r'"\\exports\\x64"', r"\exports\x64"),
+        (r"""'"\exports\x64"'""", r'"\exports\x64"'),
+        ("'''\n\"\\e\"'''", r'"\e"'),
+        (r'"\u001b" # "\e"', "\x1b"),
+        ('"""\\\nexports"""', "exports"),
+    ],
+)
+def test_other_backslashes_keep_their_meaning(value, meaning):
+    assert parsed(f"a = {value}").table == {"a": meaning}
 
 
 @pytest.mark.timeout(20)
@@ -150,6 +205,7 @@ def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
             '[[schedule]]\nname = "a"\n[schedule.command]\ntimeot = ""',
             'f.toml:4: unknown key "timeot"; did you mean "timeout"?',
         ),
+        ('[[schedule]]\nname = "a"\ncommand = {\n  timeot = "",\n\n}', 'f.toml:4: unknown key "timeot"'),
         ("[schedule]", 'f.toml:1: "schedule": expected a list, got a table; write [[schedule]]'),
         (
             '[[schedule]]\nname = "a"\n[schedule.command]\nlimit = 2',
