@@ -7,29 +7,36 @@ library can read it (`docs/operate/backup.md`). The order is:
 - for each table, one `Table` and then batches of rows in key order;
 - one `End`, with the SHA-256 of all preceding bytes.
 
+From cluster version `COMPRESSED_SINCE`, the whole stream is compressed. Its checksums cover the uncompressed bytes.
+
 It contains the state machine's tables. The cluster's own tables are disk-specific and left out.
 """
 
 # ruff: noqa: S608 -- names of tables and columns come from the file's own schema; values are always bound
 
 import hashlib
+import io
 import sqlite3
 import struct
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from itertools import chain
 from typing import IO, Final
 
 import msgspec
 from msgspec import Raw, Struct
 
-from fencepost.cluster.snapshot import draining
+from fencepost.cluster.snapshot import compressed, draining
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.snapshot.unpacking import MAX_RECORD_BYTES, unpack_record
 from fencepost.cluster.storage import checkpoint_db_schema
 
 FORMAT: Final = 1
+COMPRESSED_SINCE: Final = 13
+"""Below this cluster version, a voter may return to a release that restores only uncompressed images."""
+MAX_SCHEMA_BYTES: Final = 1 << 20  # of all `Table` records, which readers keep in memory
 ROWS_BYTES: Final = 1 << 18  # target size of a batch of rows
 
 _HEAD: Final = struct.Struct(">BBIBI")  # an array of two, an integer of 32 bits, the length of bytes in 32 bits
@@ -125,11 +132,12 @@ def _write_image(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms:
             raise InvalidCopy("this voter is waiting for a snapshot from the leader; back up another voter")
         origin = Origin(cluster_id, generation, version, index, term, voter, taken_ms)
         digest, counts = hashlib.sha256(), Counter[str]()
-        for record in chain([origin], _table_records(db, counts, drain=drain)):
-            written = _encode_record(record)
-            digest.update(written)
-            image.write(written)
-        image.write(_encode_record(End(dict(counts), digest.digest())))
+        with compressed.compressing(image) if version >= COMPRESSED_SINCE else nullcontext(image) as stream:
+            for record in chain([origin], _table_records(db, counts, drain=drain)):
+                written = _encode_record(record)
+                digest.update(written)
+                stream.write(written)
+            stream.write(_encode_record(End(dict(counts), digest.digest())))
     finally:
         if db.in_transaction:  # a disk error may have aborted it
             db.execute("ROLLBACK")
@@ -143,12 +151,18 @@ def read(image: IO[bytes]) -> Iterator[Record]:
         InvalidCopy: it is invalid, corrupt, truncated or from a later version.
         OSError: it cannot be read.
     """
+    with compressed.decompressing(image) as content:
+        yield from _read_records(content)
+
+
+def _read_records(image: io.BufferedIOBase) -> Iterator[Record]:
     written, record = _next_record(image)
     if not isinstance(record, Origin):
         raise InvalidCopy("the backup header is missing")
     if record.format != FORMAT:
         raise InvalidCopy(f"format {record.format}, but this release supports {FORMAT}; use the version that wrote it")
     digest, counts, table, width = hashlib.sha256(), Counter[str](), "", 0
+    schema_bytes = 0
     while not isinstance(record, End):
         yield record
         digest.update(written)
@@ -156,6 +170,9 @@ def read(image: IO[bytes]) -> Iterator[Record]:
         if isinstance(record, Table):
             table, width = record.name, len(record.columns)
             counts[table] = 0
+            schema_bytes += len(written)
+            if schema_bytes > MAX_SCHEMA_BYTES:
+                raise InvalidCopy(f"invalid record (the table definitions exceed {MAX_SCHEMA_BYTES >> 20} MiB)")
         elif isinstance(record, list):
             _check_rows(record, width)
             counts[table] += len(record)
@@ -251,7 +268,7 @@ def _encode_record(record: object) -> bytes:
     return _HEAD.pack(_ARRAY_2, _UINT_32, zlib.crc32(content), _BIN_32, len(content)) + content
 
 
-def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
+def _next_record(image: io.BufferedIOBase) -> tuple[bytes, Record]:
     """Read the next record and return its raw bytes and value; raise `InvalidCopy` if it is truncated or invalid."""
     head = image.read(_HEAD.size)
     if len(head) < _HEAD.size:

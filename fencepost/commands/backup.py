@@ -41,6 +41,8 @@ from fencepost.runner.ids import format_timestamp, is_job
 MAX_KEPT: Final = 10_000
 _SYNC_REFUSALS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOSYS, errno.EBADF, errno.EACCES, errno.EPERM})
 """With these, a file system declines to sync a directory. Any other error means that it tried and failed."""
+_MAX_LISTED_CHARS: Final = 512
+"""Longer than any valid name. A small compressed file could otherwise fill the memory with names."""
 _ABANDONED_S: Final = 6 * 3600
 """A temporary file this old was left by a killed process."""
 
@@ -356,7 +358,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
 def summarize(backup: IO[bytes]) -> dict[str, Any]:
     """Return a backup's origin, schedule names and row counts, but no definitions; raises InvalidCopy."""
     summary: dict[str, Any] = {}
-    schedules: list[str] = []
+    schedules = set[str]()
     table = image.Table("", (), ())
     for record in image.read(backup):
         match record:
@@ -372,7 +374,8 @@ def summarize(backup: IO[bytes]) -> dict[str, Any]:
                 summary |= {"revision": head["revision"], "now": format_timestamp(head["now_ms"])}
             case list() if table.name == "schedules":
                 named = (dict(zip(table.columns, row, strict=True)) for row in record)
-                schedules += [f"{each['namespace']}/{each['name']}" for each in named if each["deleted_ms"] is None]
+                names = (f"{each['namespace']}/{each['name']}" for each in named if each["deleted_ms"] is None)
+                schedules.update(name[:_MAX_LISTED_CHARS] for name in names)
     return summary
 
 

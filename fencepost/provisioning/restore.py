@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.snapshot import image
+from fencepost.cluster.snapshot import compressed, image
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage.checkpoint_db_schema import FILE_NAME as CHECKPOINT
 from fencepost.cluster.storage.disk_identity import FolderLock, Tables, read_identity
@@ -189,6 +189,8 @@ def restore_backup(
             create_disks(drafts, tables, origin.cluster_id, operation.generation, token_hex)
             placement.write()
             aside = _swap_folders(drafts, data_dirs)
+        except InvalidCopy as error:
+            raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
         except OSError as error:
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
     return Restored(
@@ -244,10 +246,17 @@ def _require_voters_unreachable(placement: Placement, is_reachable: Callable[[st
 
 
 def _require_disk_space(folders: Sequence[Path], backup: Path) -> None:
-    """Raise Failure unless the disks can hold a copy of the tables for each item of `folders`."""
+    """Raise Failure unless the disks can hold a copy of the tables for each item of `folders`.
+
+    Raises InvalidCopy if the backup cannot be decompressed.
+    """
+    size = 0
+    if backup.is_file():  # a pipe can be read only once
+        with backup.open("rb") as file:
+            size = compressed.uncompressed_size(file)
     devices = [folder.stat().st_dev for folder in folders]
     for folder, device in zip(folders, devices, strict=True):
-        needed = 2 * backup.stat().st_size * devices.count(device) + LOW_BYTES  # indexes take as much as rows at most
+        needed = 2 * size * devices.count(device) + LOW_BYTES  # indexes take as much as rows at most
         if (free := free_space_probe(folder)()) < needed:
             raise Failure(
                 f"{folder}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; free disk space and retry."
@@ -260,7 +269,8 @@ def _load_backup(
 ) -> LoadedBackup:
     """Load the backup into a new database at `path`, and start the new generation in it.
 
-    Raises Failure if the backup is damaged or does not fit this cluster, or no safe generation is known.
+    Raises InvalidCopy if the backup is damaged, and Failure if it does not fit this cluster or no safe generation is
+    known.
     """
     try:
         with request.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
@@ -294,8 +304,6 @@ def _load_backup(
             uses_pagerduty = bool(notifications.pagerduty_rule_ids(db))
             loaded = LoadedBackup(origin, operation, changed_ms, schedules, runs, jobs, paused, uses_pagerduty)
             db.execute("COMMIT")
-    except InvalidCopy as error:
-        raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
     except sqlite3.Error as error:
         raise Failure(
             f"{request.backup}: its tables cannot be used ({error}); use the version that wrote it"

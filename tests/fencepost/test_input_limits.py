@@ -8,7 +8,9 @@ import subprocess
 import sys
 import tomllib
 import zlib
+from compression import zstd
 from contextlib import closing, suppress
+from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -52,6 +54,13 @@ def load(text):
     return load_schedules(Path("s.toml"), io.BytesIO(text.encode()))
 
 
+def backup_of_long_names():
+    """Return a compressed backup, without its end, whose distinct schedule names take 600 MB."""
+    start = backup(image.Table("schedules", ("namespace", "name", "deleted_ms"), ()))
+    rows = (backup([[str(n), "x" * 6_000_000, None]]).removeprefix(backup()) for n in range(100))
+    return b"".join(map(zstd.compress, chain([start], rows)))
+
+
 OVERSIZED = {
     "longer than": lambda: "#" * (2 << 20),
     "dotted key": lambda: "a." * 30_000 + "a = 1",
@@ -61,6 +70,7 @@ OVERSIZED = {
     "larger than 16 MiB": lambda: backup(TABLE, array(17 << 20, b"\x90")),
     "more than 300,000": lambda: backup(TABLE, array(15 << 20, b"\x90")),
     "300,000 values": lambda: backup(TABLE, array(3, array(2_000, array(2_000, b"\x80")))),
+    "truncated": backup_of_long_names,
     "nested too deeply": lambda: backup(TABLE, b"\x91" * 200_000),
 }
 

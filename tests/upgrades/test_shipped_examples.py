@@ -9,6 +9,7 @@ import re
 import shutil
 import signal
 import sqlite3
+from compression import zstd
 from contextlib import closing
 from datetime import UTC, datetime
 
@@ -607,4 +608,5 @@ def test_reading_a_backup_without_fencepost(cluster, terminal):
     cluster.apply('[[schedule]]\nnamespace = "ops"\nname = "nightly"\nmanual = true\ncommand.argv = ["true"]')
     terminal.run("fencepost backup --into backups")
     (backup,) = (terminal.folder / "backups").iterdir()
+    backup.write_bytes(zstd.decompress(backup.read_bytes()))  # the changelog's upgrade step
     assert "nightly" in terminal.run(f"python read.py {backup}")

@@ -1,11 +1,14 @@
 """A snapshot image contains the whole checkpoint, and any corruption of it is detected."""
 
 import io
+import os
 import sqlite3
 import struct
+import tracemalloc
 import zlib
 from collections.abc import Iterator
-from contextlib import closing
+from compression import zstd
+from contextlib import closing, suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -175,3 +178,76 @@ def test_an_untrusted_image_cannot_run_sql_beyond_its_tables(tmp_path: Path, *, 
         with pytest.raises(InvalidCopy, match="other than CREATE"):
             image.load(io.BytesIO(content), db)
     assert not beyond.exists()
+
+
+def at_version(db, version):
+    db.execute("UPDATE cluster_applied SET cluster_version = ?", (version,))
+    return written(db)
+
+
+@pytest.fixture
+def small(source):
+    """A small compressed image."""
+    source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
+    return at_version(source, 13)
+
+
+def test_an_image_is_compressed_from_cluster_version_13(source):
+    plain, packed = at_version(source, 12), at_version(source, 13)
+    assert len(packed) < len(plain) / 6
+    before, after = (list(msgpack.Unpacker(io.BytesIO(each))) for each in (plain, zstd.decompress(packed)))
+    assert before[1:-1] == after[1:-1]
+    covered = zstd.decompress(packed)[: -11 - len(after[-1][1])]
+    assert msgpack.unpackb(after[-1][1])["sha256"] == sha256(covered).digest()
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as target:
+        image.load(io.BytesIO(packed), target)
+        assert dump(target) == dump(source)
+
+
+def test_a_compressed_image_is_read_from_a_pipe(small):
+    reader, writer = os.pipe()
+    os.write(writer, small)
+    os.close(writer)
+    with os.fdopen(reader, "rb") as pipe:
+        assert list(image.read(pipe))[-1].rows == {"bare": 0, "counted": 1, "deep": 4}
+
+
+def test_a_truncated_or_extended_compressed_image_is_rejected(small):
+    assert {fault(small[:length]) for length in range(len(small))} == {"the file is truncated"}
+    for extra in (b"\0", b"\n", b"garbage" * 100, small[:1], small[:4], small[:-1], small, zstd.compress(b"\0")):
+        assert fault(small + extra)
+
+
+def test_a_changed_bit_of_a_compressed_image_is_rejected_unless_it_changes_no_content(small):
+    """Zstandard has unused bits, and several encodings of one content."""
+    accepted = []
+    for offset in range(len(small)):
+        for bit in range(8):
+            changed = bytearray(small)
+            changed[offset] ^= 1 << bit
+            with suppress(InvalidCopy):
+                list(image.read(io.BytesIO(changed)))
+                accepted.append(changed)
+    assert all(zstd.decompress(each) == zstd.decompress(small) for each in accepted)
+    assert len(accepted) < len(small) * 8 / 100
+
+
+@pytest.mark.parametrize(
+    "repeated",
+    [bytes(1 << 20), image._encode_record(Table("t", ("a",), ("CREATE TABLE t (a)", "CREATE " + " " * 500_000)))],
+    ids=["zeros", "tables"],
+)
+def test_an_image_that_expands_to_gigabytes_is_rejected_within_little_memory(repeated):
+    origin = image._encode_record(Origin("c", 1, 13, 1, 1, "node1", 1))
+    content = zstd.compress(origin) + zstd.compress(repeated) * 10_000
+    tracemalloc.start()
+    try:
+        assert "invalid record" in fault(content)
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_compressed_image_cannot_ask_for_a_large_window(small):
+    compressor = zstd.ZstdCompressor(options={zstd.CompressionParameter.window_log: 24})
+    assert "corrupt" in fault(compressor.compress(zstd.decompress(small)) + compressor.flush())

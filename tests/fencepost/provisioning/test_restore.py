@@ -7,6 +7,7 @@ import socket
 import sqlite3
 import time
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import closing
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from fencepost.cluster.membership.addresses import Addresses
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
+from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.config.files import load_node
 from fencepost.config.voter_addresses import open_address_book
 from fencepost.errors import Failure
@@ -30,6 +32,7 @@ from tests.support.checkpoint import CheckpointDriver, owned_checkpoint, spec
 from tests.support.jobs import submit
 from tests.support.monitored import PAGER, rule
 from tests.support.processes import free_base_port
+from tests.support.releases import release_build, run_python
 
 NAMES = ("node1", "node2", "node3")
 STATED = ["--attester", "Rita Meyer", "--statement", "No old voter runs", "--evidence", "their disks are here"]
@@ -38,7 +41,7 @@ STATED = ["--attester", "Rita Meyer", "--statement", "No old voter runs", "--evi
 @pytest.fixture
 def cluster(tmp_path: Path) -> Path:
     folder = tmp_path / "cluster"
-    assert main(["init", str(folder)]) == 0
+    assert main(["init", str(folder), "--base-port", str(free_base_port(3))]) == 0
     for name in NAMES:
         started(folder, name)
         worked(folder, name, by="Rita Meyer")
@@ -246,10 +249,9 @@ def test_generation_is_required_when_no_old_voter_data_remains(
 
 @pytest.mark.usefixtures("unchanged")
 @pytest.mark.parametrize("damage", ["a byte", "its end", "another file"])
-def test_an_incomplete_backup_changes_nothing(
-    cluster: Path, backup: Path, damage: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    content = bytearray(backup.read_bytes())
+@pytest.mark.parametrize("encode", [bytes, zstd.compress], ids=["plain", "compressed"])
+def test_an_incomplete_backup_changes_nothing(cluster, backup, damage, encode, capsys):
+    content = bytearray(encode(backup.read_bytes()))
     if damage == "a byte":
         content[len(content) // 2] ^= 1
     backup.write_bytes(b"noise" if damage == "another file" else content[:-10] if damage == "its end" else content)
@@ -274,6 +276,29 @@ def test_a_full_disk_is_reported_before_anything_is_written(
     stderr = capsys.readouterr().err
     assert f"{cluster / 'data'}: 0 MiB are free, and restoring takes 48" in stderr
     assert "Nothing was changed" in stderr
+
+
+def test_a_compressed_backup_needs_space_for_its_uncompressed_size(cluster, backup, monkeypatch):
+    plain = backup.read_bytes()
+    backup.write_bytes(zstd.compress(plain))
+    needed = LOW_BYTES + 2 * len(plain) * (len(NAMES) + 1)
+    monkeypatch.setattr(restoring, "free_space_probe", lambda _: lambda: needed - 1)
+    assert restore(backup, cluster) == 1
+    monkeypatch.setattr(restoring, "free_space_probe", lambda _: lambda: needed)
+    assert restore(backup, cluster) == 0
+
+
+@pytest.mark.host
+@pytest.mark.parametrize(("version", "exit_code"), [(12, 0), (13, 1)])
+def test_release_0_12_restores_a_backup_unless_the_cluster_version_has_risen(cluster, tmp_path, version, exit_code):
+    data_dir, into = cluster / "data/node1", tmp_path / "backups"
+    with closing(sqlite3.connect(data_dir / "checkpoint.db")) as db, db:
+        db.execute("UPDATE cluster_applied SET cluster_version = ?", (version,))
+    assert main(["backup", "--from", str(data_dir), "--into", str(into), "--config", f"{cluster}/operator.toml"]) == 0
+    (file,) = into.iterdir()
+    done = run_python(release_build("0.12.0"), "-m", "fencepost", "restore", file, cluster, *STATED)
+    assert (done.returncode, generations(cluster)["node1"]) == (exit_code, 2 - exit_code), done.stderr
+    assert restore(file, cluster) == 0
 
 
 def test_restore_is_refused_while_a_remote_voter_responds(
