@@ -13,6 +13,7 @@ from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.tls.faults import describe_tls_error
+from fencepost.tls.system_trust import system_context
 
 PATH: Final = "/cluster/relay"
 WORKER_PATH: Final = "/cluster/admission"
@@ -207,9 +208,9 @@ class RelayClient:
         if keep_alive not in self._sessions:
             redact_aiohttp_logs()
             if keep_alive:  # callers limit these connections, which held polls occupy
-                connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True)
+                connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or system_context())
             else:
-                connector = aiohttp.TCPConnector(force_close=True, ssl=self._tls or True)
+                connector = aiohttp.TCPConnector(force_close=True, ssl=self._tls or system_context())
             self._sessions[keep_alive] = aiohttp.ClientSession(
                 connector=connector, timeout=self._timeout, cookie_jar=aiohttp.DummyCookieJar()
             )

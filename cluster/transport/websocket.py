@@ -30,6 +30,7 @@ from fencepost.cluster.membership.addresses import AddressBook, Addresses
 from fencepost.cluster.ports import Identity, Link, Randomness
 from fencepost.cluster.transport.peer_link import CONNECTION_ERRORS, PeerLink, Socket, close_reason, close_socket
 from fencepost.tls.faults import describe_tls_error
+from fencepost.tls.system_trust import system_context
 
 _PORTS: Final = {"http": 80, "https": 443}
 
@@ -274,7 +275,7 @@ class PeerLinks:
                     heartbeat=self._timing.heartbeat_s,
                     max_msg_size=MAX_MESSAGE_BYTES,
                     timeout=aiohttp.ClientWSTimeout(ws_close=_CLOSE_WAIT_S),
-                    ssl=self._tls or True,
+                    ssl=self._tls or system_context(),
                     server_hostname=None if self._tls is None else peer,
                 ) as socket,
             ):

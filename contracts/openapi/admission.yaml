@@ -1101,8 +1101,9 @@ components:
           type: boolean
         reason:
           description: None on success. Otherwise `exit` (command), `raised` (task), `remote` (remote engine), `http`
-            (non-2xx response), `no_answer` (missing or incomplete response), `timeout`, `refused` (target rejected
-            before launch) or `not_started` (host out of resources, permit void or task not called; always retried).
+            (non-2xx response), `no_connection` (the webhook was not sent), `no_answer` (missing or incomplete response),
+            `timeout`, `refused` (target rejected before launch) or `not_started` (host out of resources, permit
+            void or task not called; always retried).
           anyOf:
           - type: string
             maxLength: 64

@@ -14,6 +14,7 @@ from fencepost.client.operator_calls import RETRY_TIMEOUT_S, OperatorCalls
 from fencepost.client.results import Result
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Change, Read
+from fencepost.tls.system_trust import system_context
 
 T = TypeVar("T")
 
@@ -75,5 +76,6 @@ async def run_steps[T](steps: Steps[T], send: Send, sleep: Callable[[float], Awa
 async def async_client(selector: VoterSelector, max_connections: int = 0) -> AsyncIterator[AsyncClient]:
     """Yield a client, and close its HTTP session afterwards. By default, connections are not limited."""
     # With a connection per request, a voter that has stopped is known to have received nothing.
-    async with new_session(aiohttp.TCPConnector(force_close=True, limit=max_connections)) as http:
+    connector = aiohttp.TCPConnector(ssl=system_context(), force_close=True, limit=max_connections)
+    async with new_session(connector) as http:
         yield AsyncClient(selector, AsyncTransport(selector, http).send, selector.mono_s)

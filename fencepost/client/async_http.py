@@ -21,6 +21,7 @@ from fencepost.client.messages import (
 from fencepost.failover.aio import watching
 from fencepost.failover.probe import OWNER_PATH, OwnerView, read_view
 from fencepost.failover.selector import PROBE_TIMEOUT_S, Abandoned, VoterSelector
+from fencepost.tls.system_trust import system_context
 
 TOTAL_TIMEOUT_FACTOR: Final = 3
 """A response that keeps arriving may take this many times a request's `timeout_s`."""
@@ -74,7 +75,7 @@ class AsyncTransport:
         """Probe on a new connection, which no hung request delays and a load balancer may pass to another voter."""
         request = Request(url, "GET", OWNER_PATH, {"Authorization": authorization}, b"", PROBE_TIMEOUT_S)
         try:
-            async with new_session(aiohttp.TCPConnector(ssl=self.tls or True, force_close=True)) as http:
+            async with new_session(aiohttp.TCPConnector(ssl=self.tls or system_context(), force_close=True)) as http:
                 response = await _exchange(http, request, _Progress())
         except NotSent, ResponseLost:
             return None

@@ -25,6 +25,7 @@ from fencepost.client.messages import (
 from fencepost.failover.probe import OWNER_PATH, OwnerView, read_view
 from fencepost.failover.selector import PROBE_TIMEOUT_S, Abandoned, VoterSelector
 from fencepost.failover.threads import Watch, WatchedSocket
+from fencepost.tls.system_trust import system_context
 
 DOWNLOAD_TIMEOUT_S: Final = 600.0
 """A voter copies its whole database before it sends the first byte."""
@@ -109,7 +110,7 @@ def new_connection(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> ht
     """Return an HTTP or HTTPS connection for a validated base URL. It connects on first use."""
     parts = urlsplit(url)
     if parts.scheme == "https":
-        return http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=tls)
+        return http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=tls or system_context())
     return http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
 
 

@@ -13,6 +13,7 @@ from fencepost.cli.arguments import full_name
 from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
+from fencepost.client.blocking_http import new_connection
 from fencepost.client.records import first_due, schedule_of
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.runs import RunForm
@@ -139,8 +140,7 @@ def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
 
 def _send(request: Request) -> str:
     """Send the request once; return its status line, or a description of the connection error."""
-    connect = http.client.HTTPSConnection if request.url.scheme == "https" else http.client.HTTPConnection
-    connection = connect(request.url.raw_host or "", request.url.port, timeout=TIMEOUT_S)
+    connection = new_connection(str(request.url.origin()), None, TIMEOUT_S)
     try:
         connection.request(request.method, request.url.raw_path_qs, request.body, dict(request.headers))
         response = connection.getresponse()

@@ -53,7 +53,7 @@ async def test_the_documented_javascript_receiver_works(tmp_path: Path) -> None:
         async with webhook_engine(tmp_path) as engine:
             made = delivery_claim(f"http://127.0.0.1:{port}/", "ž, and no JSON", sign_with=("key",))
             async with asyncio.timeout(20):
-                while (outcome := await run_delivery(engine, made)).reason == "no_answer":  # noqa: ASYNC110 - nothing tells when it listens
+                while (outcome := await run_delivery(engine, made)).reason == "no_connection":  # noqa: ASYNC110 - nothing tells when it listens
                     await asyncio.sleep(0.05)
             assert outcome.http_status == 204
             assert (await run_delivery(engine, delivery_claim(f"http://127.0.0.1:{port}/"))).http_status == 401

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from fencepost.failover.probe import OwnerView, read_view
 from fencepost.failover.selector import Abandoned
 from fencepost.tls.faults import describe_tls_error
+from fencepost.tls.system_trust import system_context
 from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.owner_finder import OwnerFinder
@@ -140,7 +141,9 @@ class HttpAdmission:
         return self
 
     def _new_session(self, *, force_close: bool) -> aiohttp.ClientSession:
-        connector = aiohttp.TCPConnector(ssl=self._tls or True, resolver=unfiltered_resolver(), force_close=force_close)
+        connector = aiohttp.TCPConnector(
+            ssl=self._tls or system_context(), resolver=unfiltered_resolver(), force_close=force_close
+        )
         return aiohttp.ClientSession(
             headers={"Content-Type": "application/json"}, connector=connector, cookie_jar=aiohttp.DummyCookieJar()
         )

@@ -299,7 +299,9 @@ class Acceptance(Struct, frozen=True, gc=False):
     started_ms: Instant
 
 
-FailureReason = Literal["exit", "raised", "remote", "http", "no_answer", "timeout", "refused", "not_started"]
+FailureReason = Literal[
+    "exit", "raised", "remote", "http", "no_connection", "no_answer", "timeout", "refused", "not_started"
+]
 
 RETRY_REQUESTED: Final = "retry_requested"
 """The `failure_kind` of a task that asked for a retry."""
@@ -321,8 +323,9 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     Attributes:
         accepted: the acceptance, unless an `Accept` was already acknowledged.
         reason: None on success. Otherwise `exit` (command), `raised` (task), `remote` (remote engine), `http` (non-2xx
-            response), `no_answer` (missing or incomplete response), `timeout`, `refused` (target rejected before
-            launch) or `not_started` (host out of resources, permit void or task not called; always retried).
+            response), `no_connection` (the webhook was not sent), `no_answer` (missing or incomplete response),
+            `timeout`, `refused` (target rejected before launch) or `not_started` (host out of resources, permit void or
+            task not called; always retried).
         tail: for failed work, the end of the output or traceback, or the start of the webhook response; at most
             `MAX_TAIL_BYTES` of UTF-8.
         http_status: webhook response status; None without a response.

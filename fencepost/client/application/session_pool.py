@@ -12,6 +12,7 @@ from fencepost.client.async_http import AsyncTransport, new_session
 from fencepost.client.messages import Request, Response, ResponseLost, with_token
 from fencepost.config.client_file import ClientConfig
 from fencepost.failover.selector import VoterSelector
+from fencepost.tls.system_trust import system_context
 
 _Owner: TypeAlias = tuple[int, asyncio.AbstractEventLoop]
 """A process ID and an event loop."""
@@ -63,7 +64,9 @@ class SessionPool:
     async def _open_session(self, owner: _Owner) -> _Lifetime:
         """Yield a new session, then unregister and close it. `asyncio.run` closes this generator with its loop."""
         # `CallQueue` limits the connections. A wait in aiohttp's pool would count as time to connect.
-        connector = aiohttp.TCPConnector(ssl=self._config.tls or True, keepalive_timeout=MAX_IDLE_S, limit=0)
+        connector = aiohttp.TCPConnector(
+            ssl=self._config.tls or system_context(), keepalive_timeout=MAX_IDLE_S, limit=0
+        )
         async with new_session(connector) as session:
             try:
                 yield session

@@ -532,7 +532,9 @@ def _job_result(commit: Commit, job: Job, run: Run | None, *, created: bool) -> 
         and run is not None
         and run.is_delivery
         and commit.has(Feature.MAYBE_DELIVERED)
-        and deliveries.may_have_been_delivered(commit.tables, run)
+        and deliveries.may_have_been_delivered(
+            commit.tables, run, excludes_unsent=commit.has(Feature.UNSENT_DELIVERIES)
+        )
     ):
         detail["maybe_delivered"] = True
     return OpResult("done", detail=detail)

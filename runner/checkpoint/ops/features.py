@@ -236,3 +236,6 @@ class Feature(Enum):
     """Resolving an occurrence that waits for a released run records it for the dependants that were added since."""
     FORMER_TRIGGERS = 12
     """A schedule's zone history keeps each former trigger while it has room, instead of only the last of each zone."""
+
+    UNSENT_DELIVERIES = 13
+    """The result of submitting or cancelling a webhook job does not count `no_connection` as a possible delivery."""

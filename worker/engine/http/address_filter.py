@@ -11,6 +11,8 @@ from typing import Any, Final
 from aiohttp import TCPConnector
 from aiohttp.abc import AbstractResolver, ResolveResult
 
+from fencepost.tls.system_trust import system_context
+
 Network = IPv4Network | IPv6Network
 
 _IPV4_INSIDE: Final = (ip_network("::ffff:0:0/96"), ip_network("64:ff9b::/96"))
@@ -35,12 +37,14 @@ def filtering_connector(allowed: Sequence[Network]) -> TCPConnector:
         check_address(address[0], allowed)
         return socket.socket(family, kind, proto)
 
-    return TCPConnector(limit=0, force_close=True, resolver=_Resolver(allowed), socket_factory=checked_socket)
+    return TCPConnector(
+        ssl=system_context(), limit=0, force_close=True, resolver=_Resolver(allowed), socket_factory=checked_socket
+    )
 
 
 def proxy_connector() -> TCPConnector:
     """Return a connector for the configured proxy, which may have any address. The caller checks destinations."""
-    return TCPConnector(limit=0, resolver=unfiltered_resolver(), force_close=True)
+    return TCPConnector(ssl=system_context(), limit=0, resolver=unfiltered_resolver(), force_close=True)
 
 
 def unfiltered_resolver() -> AbstractResolver:

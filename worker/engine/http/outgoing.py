@@ -5,9 +5,11 @@ import socket
 import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from ipaddress import ip_address
+from types import SimpleNamespace
 from typing import Final
 
 import aiohttp
@@ -32,6 +34,14 @@ class _LookupFailed(OSError):
     """The destination of a proxied request could not be resolved on this host."""
 
 
+@dataclass(slots=True)
+class Progress:
+    """How far a request got."""
+
+    may_have_arrived: bool = False
+    """False proves that nothing was sent: the connection, with its tunnel and TLS handshake, was never established."""
+
+
 class HttpClient:
     """Reaches public addresses and the allowed networks, directly or by proxy. Never retries or follows redirects."""
 
@@ -48,7 +58,9 @@ class HttpClient:
         await self._direct.close()
         await self._proxied.close()
 
-    async def send(self, method: str, request: Request, *, connect_s: float | None = None) -> aiohttp.ClientResponse:
+    async def send(
+        self, method: str, request: Request, progress: Progress, *, connect_s: float | None = None
+    ) -> aiohttp.ClientResponse:
         """Send a request and return once the response headers have arrived. The caller sets the overall timeout.
 
         Uses the proxy unless the host bypasses it, and never follows redirects.
@@ -58,6 +70,7 @@ class HttpClient:
         is_direct = proxy is None or host_matches(host, proxy.bypass)
         send = partial((self._direct if is_direct else self._proxied).request, method, allow_redirects=False)
         send = partial(send, data=request.body or None, timeout=aiohttp.ClientTimeout(connect=connect_s))
+        send = partial(send, trace_request_ctx=progress)
         if proxy is None or is_direct or host_matches(host, proxy.hosts):
             return await send(url, headers=request.headers)
         # The proxy gets the address that was checked. Given the name, it might resolve it to another one.
@@ -93,6 +106,9 @@ class HttpClient:
 
 def _new_session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aiohttp.ClientSession:
     """Create an HTTP session with bounded headers and no cookies, decompression or automatic resending."""
+    trace = aiohttp.TraceConfig()
+    trace.on_connection_create_end.append(_note_connected)
+    trace.on_connection_reuseconn.append(_note_connected)
     return aiohttp.ClientSession(
         connector=connections,
         proxy=proxy,
@@ -102,7 +118,12 @@ def _new_session(connections: aiohttp.TCPConnector, proxy: URL | None = None) ->
         max_line_size=MAX_HEADER_BYTES,
         max_field_size=MAX_HEADER_BYTES,
         middlewares=(_send_once,),
+        trace_configs=[trace],
     )
+
+
+async def _note_connected(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
+    context.trace_request_ctx.may_have_arrived = True
 
 
 async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
@@ -131,9 +152,15 @@ def blocked_reason(fault: BaseException) -> str | None:
     return "invalid address" if isinstance(fault, aiohttp.InvalidURL) else None
 
 
-def is_unsent(fault: Exception) -> bool:
-    """Return whether an error proves that the request never reached its destination."""
-    return isinstance(fault, aiohttp.ClientConnectorError | aiohttp.ClientHttpProxyError | _LookupFailed)
+def is_unsent(fault: Exception, progress: Progress) -> bool:
+    """Return whether a failed request certainly did not reach its destination."""
+    return not progress.may_have_arrived or _requires_client_certificate(fault)
+
+
+def _requires_client_certificate(fault: Exception) -> bool:
+    """Return whether the server aborted the handshake for that reason. In TLS 1.3, it does so after the client's part."""
+    errors = (each for each in _cause_chain(fault) if isinstance(each, ssl.SSLError))
+    return any(getattr(each, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED" for each in errors)
 
 
 def is_local_fault(fault: Exception) -> bool:
@@ -149,6 +176,8 @@ def describe_error(fault: Exception) -> str:
     match fault:
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as refused):
             message = f"TLS certificate verification failed ({refused.verify_message})"
+        case _ if _requires_client_certificate(fault):
+            message = "the server requires a TLS client certificate"
         case aiohttp.ClientProxyConnectionError():
             message = f"cannot connect to the proxy ({fault.os_error.strerror or 'no reason given'})"
         case aiohttp.ClientHttpProxyError():

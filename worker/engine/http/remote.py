@@ -13,7 +13,14 @@ from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.http.address_filter import Network
-from fencepost.worker.engine.http.outgoing import HttpClient, blocked_reason, describe_error, is_unsent, read_limited
+from fencepost.worker.engine.http.outgoing import (
+    HttpClient,
+    Progress,
+    blocked_reason,
+    describe_error,
+    is_unsent,
+    read_limited,
+)
 from fencepost.worker.engine.http.proxy import Proxy
 from fencepost.worker.engine.http.remote_response import (
     MAX_BODY_BYTES,
@@ -256,22 +263,22 @@ class RemoteEngine:
         request.headers[SUBMISSION_KEY] = _submission_key(claim)
         if token is not None:
             request.headers[FENCING_TOKEN] = str(token)
+        progress = Progress()
         try:
             async with (
                 asyncio.timeout(timeout_s),
-                # A separate connect timeout shows whether anything was sent.
-                await self._client.send(method, request, connect_s=timeout_s / 2) as response,
+                await self._client.send(method, request, progress, connect_s=timeout_s / 2) as response,
             ):
                 body = await read_limited(response.content, MAX_BODY_BYTES + 1)
                 response.close()  # discard the rest of the body
-        except aiohttp.ConnectionTimeoutError:
-            raise _NotSent(f"{request.host}: no connection within {timeout_s / 2:g} s") from None
-        except TimeoutError:
+        except TimeoutError as fault:
+            if is_unsent(fault, progress):
+                raise _NotSent(f"{request.host}: no connection within {timeout_s / 2:g} s") from None
             raise InconclusiveResponse(f"{request.host}: no complete response within {timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             if (why := blocked_reason(fault)) is not None:
                 raise Refused(f"{request.host}: {why}") from None
-            kind = _NotSent if is_unsent(fault) else InconclusiveResponse
+            kind = _NotSent if is_unsent(fault, progress) else InconclusiveResponse
             raise kind(f"{request.host}: {describe_error(fault)}") from None
         is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of the URL may be stored or shown
         location = None if is_secret else parse_location(response.headers.get("Location"), request.url)

@@ -11,9 +11,11 @@ from fencepost.worker.engine.base import Liveness, Refused, WorkRef
 from fencepost.worker.engine.http.address_filter import Network
 from fencepost.worker.engine.http.outgoing import (
     HttpClient,
+    Progress,
     blocked_reason,
     describe_error,
     is_local_fault,
+    is_unsent,
     read_limited,
 )
 from fencepost.worker.engine.http.proxy import Proxy
@@ -27,6 +29,7 @@ from fencepost.worker.protocol import Claim, FailureReason
 
 _ENDINGS: Final[Mapping[str | None, Ending]] = {
     "http": Ending.FAILED,
+    "no_connection": Ending.NOT_STARTED,
     "refused": Ending.NOT_STARTED,
     "not_started": Ending.NOT_STARTED,
 }
@@ -101,6 +104,7 @@ class Delivery:
         self._clock = clock
         self._timeout_s = timeout_s
         self._expires_at_s = expires_at_s
+        self._progress = Progress()
         self._sending: asyncio.Timeout | None = None
         self._cause: StopCause | None = None
 
@@ -133,17 +137,13 @@ class Delivery:
         try:
             async with (
                 asyncio.timeout(self._timeout_s) as self._sending,
-                await self._client.send(self._request.method, self._request) as response,
+                await self._client.send(self._request.method, self._request, self._progress) as response,
             ):
                 status = response.status
                 body = await read_limited(response.content)
                 response.close()  # discard the rest of the body
-        except TimeoutError:
-            if self._cause:
-                by = " by a shutdown of its worker" if self._cause is StopCause.SHUTDOWN else ""
-                outcome = self._failure_outcome("no_answer", f"stopped{by} before the endpoint responded", status)
-            else:
-                outcome = self._failure_outcome("timeout", f"no complete response within {self._timeout_s:g} s", status)
+        except TimeoutError as fault:
+            outcome = self._timeout_outcome(fault, status)
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             outcome = self._error_outcome(fault, status)
         else:
@@ -157,14 +157,26 @@ class Delivery:
         ending = Ending.COMPLETED if observed.succeeded else _ENDINGS.get(observed.reason, Ending.NO_RESULT)
         return apply_verdict(observed, "webhook", ending, self._cause)
 
+    def _timeout_outcome(self, fault: TimeoutError, status: int | None) -> Outcome:
+        """Return the outcome of a request that its timeout or a stop request aborted."""
+        if is_unsent(fault, self._progress):
+            if self._cause:
+                return refused_outcome("not sent: the attempt was stopped", self._clock.wall_ms(), job_at_fault=False)
+            return self._failure_outcome("no_connection", f"no connection within {self._timeout_s:g} s", status)
+        if self._cause:
+            by = " by a shutdown of its worker" if self._cause is StopCause.SHUTDOWN else ""
+            return self._failure_outcome("no_answer", f"stopped{by} before the endpoint responded", status)
+        return self._failure_outcome("timeout", f"no complete response within {self._timeout_s:g} s", status)
+
     def _error_outcome(self, fault: Exception, status: int | None) -> Outcome:
-        """Return a refusal for a blocked address or a local fault, else a `no_answer` failure; none quotes a secret URL."""
+        """Return a refusal for a blocked address or a local fault, or else a failure; none quotes a secret URL."""
         if (why := blocked_reason(fault)) is not None:
             return refused_outcome(f"{self._request.host}: {why}", self._clock.wall_ms())
         if is_local_fault(fault):
             message = f"{self._request.host}: {describe_error(fault)}"
             return refused_outcome(message, self._clock.wall_ms(), job_at_fault=False)
-        return self._failure_outcome("no_answer", describe_error(fault), status)
+        reason: FailureReason = "no_connection" if is_unsent(fault, self._progress) else "no_answer"
+        return self._failure_outcome(reason, describe_error(fault), status)
 
     def _failure_outcome(self, reason: FailureReason, message: str, status: int | None) -> Outcome:
         """Return a failed outcome, dated now, with the host prefixed to `message`."""

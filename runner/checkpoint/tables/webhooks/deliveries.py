@@ -32,6 +32,7 @@ _LAST_ID: Final = "~"
 _RESTORED: Final = f"SELECT 1 FROM events WHERE {RESTORES} AND at_ms >= ? AND at_ms <= IFNULL(?, at_ms) LIMIT 1"
 _NOT_ACCEPTED: Final = frozenset({"http", "refused", STOPPED_EARLY})
 """Reasons of failed attempts that the receiver rejected, or that the worker refused to send."""
+_NO_CONNECTION: Final = "no_connection"
 
 
 def newest_page(
@@ -97,15 +98,19 @@ def missed_ranges(
     return [SkipRange(*row) for row in rows]
 
 
-def may_have_been_delivered(db: sqlite3.Connection, run: Run) -> bool:
+def may_have_been_delivered(db: sqlite3.Connection, run: Run, *, excludes_unsent: bool = True) -> bool:
     """Return whether a webhook run that is not Succeeded may have been accepted by its receiver all the same.
 
     That is so if it was unfinished during a restore, which loses later attempts, or if one of its finished attempts
     may have been sent and was not answered with an error.
+
+    Args:
+        excludes_unsent: an attempt that got no connection does not count (`Feature.UNSENT_DELIVERIES`).
     """
     if not run.is_delivery or run.state is RunState.SUCCEEDED:
         return False
+    not_accepted = _NOT_ACCEPTED | {_NO_CONNECTION} if excludes_unsent else _NOT_ACCEPTED
     return db.execute(_RESTORED, (run.created_ms, run.ended_ms)).fetchone() is not None or any(
-        each.state in TERMINAL and was_launched(each) and each.reason not in _NOT_ACCEPTED
+        each.state in TERMINAL and was_launched(each) and each.reason not in not_accepted
         for each in queries.attempts(db, run.run_id)
     )

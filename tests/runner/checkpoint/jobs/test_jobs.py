@@ -454,6 +454,7 @@ def test_webhook_job_cancelled_before_the_backup_was_not_delivered(driver):
         ({"succeeded": True, "http_status": 200}, False),
         ({"succeeded": False, "reason": "http", "http_status": 503}, False),
         ({"succeeded": False, "reason": "refused"}, False),
+        ({"succeeded": False, "reason": "no_connection"}, False),
         ({"succeeded": False, "reason": "timeout"}, True),
         ({"succeeded": False, "reason": "no_answer"}, True),
     ],
@@ -462,6 +463,7 @@ def test_webhook_job_may_have_been_delivered_if_an_attempt_got_no_response(drive
     submit(driver, **HOOK)
     driver.finish(launch(driver), **result)
     assert job(driver).maybe_delivered is expected
+    assert submit(driver, **HOOK).detail.get("maybe_delivered", False) is expected
 
 
 def test_reading_large_arguments_leaves_them_out_of_memory(driver):

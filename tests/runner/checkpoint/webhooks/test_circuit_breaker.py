@@ -149,7 +149,7 @@ DELIVERY_FAULTS = [
     *({"http_status": status} for status in (400, 405, 407, 409, 413, 422)),
 ]
 RECEIVER_FAILURES = [
-    *({"reason": reason, "http_status": None} for reason in ("no_answer", "timeout")),
+    *({"reason": reason, "http_status": None} for reason in ("no_connection", "no_answer", "timeout")),
     *({"http_status": status} for status in (301, 401, 403, 404, 408, 429, 500, 503)),
 ]
 

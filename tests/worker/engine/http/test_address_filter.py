@@ -144,4 +144,4 @@ async def test_a_hung_dns_lookup_does_not_block_others(tmp_path: Path, monkeypat
             assert not any(each.done() for each in silent)
         finally:
             release.set()
-    assert {each.result().reason for each in silent} == {"no_answer"}
+    assert {each.result().reason for each in silent} == {"no_connection"}

@@ -6,11 +6,11 @@ import ssl
 import subprocess
 from contextlib import asynccontextmanager
 
-import aiohttp.connector
 import pytest
 
 from fencepost.config.files import load_worker
 from fencepost.errors import InputError
+from fencepost.tls.system_trust import system_context
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import TemporarilyRefused
 from fencepost.worker.engine.http.proxy import Proxy, host_matches
@@ -65,7 +65,8 @@ def destination(tmp_path, monkeypatch):
     subprocess.run([*make.split(), "-keyout", f"{pem}.key", "-out", pem], check=True, capture_output=True)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(pem, f"{pem}.key")
-    monkeypatch.setattr(aiohttp.connector, "_SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=pem))
+    monkeypatch.setenv("SSL_CERT_FILE", str(pem))
+    system_context.cache_clear()
 
     def resolve(host, port, *_):
         if host == "localhost":
@@ -90,7 +91,8 @@ def destination(tmp_path, monkeypatch):
             transport.abort()  # a TLS shutdown through the proxy could outlast the loop
         await asyncio.sleep(0)
 
-    return serve
+    yield serve
+    system_context.cache_clear()
 
 
 async def deliver(folder, proxy, url, networks):
@@ -197,7 +199,7 @@ async def test_a_real_worker_sends_a_get_webhook_through_the_proxy(tmp_path, tin
     assert (peers, server.received[0].line.split()[:2]) == (["127.0.0.2"], ["GET", "/cron"])
 
 
-@pytest.mark.parametrize(("status", "reason"), [(403, "not_started"), (407, "not_started"), (502, "no_answer")])
+@pytest.mark.parametrize(("status", "reason"), [(403, "not_started"), (407, "not_started"), (502, "no_connection")])
 async def test_a_proxy_that_rejects_the_worker_is_not_the_receivers_failure(tmp_path, status, reason):
     async with receiver(b"HTTP/1.1 %d No\r\nContent-Length: 0\r\n\r\n" % status) as at:
         outcome = await deliver(tmp_path, Proxy(at.url), f"https://127.0.0.1:{at.port}", LOOPBACK)
@@ -209,4 +211,4 @@ async def test_an_unreachable_proxy_is_not_the_receivers_failure(tmp_path):
         closed.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{closed.getsockname()[1]}"
         assert (await deliver(tmp_path, Proxy(url), url, LOOPBACK)).reason == "not_started"
-        assert (await deliver(tmp_path, None, url, LOOPBACK)).reason == "no_answer"
+        assert (await deliver(tmp_path, None, url, LOOPBACK)).reason == "no_connection"

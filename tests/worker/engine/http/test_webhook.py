@@ -363,9 +363,9 @@ async def test_c84_no_secret_is_shown_however_an_endpoint_echoes_it(
         "no_answer",
         "timeout",
         "no_answer",
-        "no_answer",
+        "no_connection",
         "refused",
-        "no_answer",
+        "no_connection",
     ]
     outcome_text = "\n".join(repr(each) for each in outcomes)
     assert MARK not in outcome_text
