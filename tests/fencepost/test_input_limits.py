@@ -7,10 +7,10 @@ import struct
 import subprocess
 import sys
 import tomllib
+import tracemalloc
 import zlib
 from compression import zstd
 from contextlib import closing, suppress
-from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 
 from fencepost.cluster.snapshot import image, unpacking
 from fencepost.cluster.snapshot.copy import InvalidCopy
+from fencepost.commands.backup import summarize
 from fencepost.config.toml_file import TomlFile
 from fencepost.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.errors import InputError
@@ -54,13 +55,6 @@ def load(text):
     return load_schedules(Path("s.toml"), io.BytesIO(text.encode()))
 
 
-def backup_of_long_names():
-    """Return a compressed backup, without its end, whose distinct schedule names take 600 MB."""
-    start = backup(image.Table("schedules", ("namespace", "name", "deleted_ms"), ()))
-    rows = (backup([[str(n), "x" * 6_000_000, None]]).removeprefix(backup()) for n in range(100))
-    return b"".join(map(zstd.compress, chain([start], rows)))
-
-
 OVERSIZED = {
     "longer than": lambda: "#" * (2 << 20),
     "dotted key": lambda: "a." * 30_000 + "a = 1",
@@ -70,7 +64,6 @@ OVERSIZED = {
     "larger than 16 MiB": lambda: backup(TABLE, array(17 << 20, b"\x90")),
     "more than 300,000": lambda: backup(TABLE, array(15 << 20, b"\x90")),
     "300,000 values": lambda: backup(TABLE, array(3, array(2_000, array(2_000, b"\x80")))),
-    "truncated": backup_of_long_names,
     "nested too deeply": lambda: backup(TABLE, b"\x91" * 200_000),
 }
 
@@ -86,6 +79,18 @@ def test_oversized_input_is_refused_in_one_line_within_512_mb(tmp_path, cause):
     (line,) = result.stderr.splitlines()
     assert result.returncode != 0
     assert cause in line.replace(str(path), "")
+
+
+def test_verifying_a_compressed_backup_does_not_keep_its_oversized_names():
+    table = image.Table("schedules", ("namespace", "name", "deleted_ms"), ())
+    content = zstd.compress(backup(table, *([[str(n), "x" * 500_000, None]] for n in range(60))))
+    tracemalloc.start()
+    try:
+        with pytest.raises(InvalidCopy, match="truncated"):
+            summarize(io.BytesIO(content))
+        assert tracemalloc.get_traced_memory()[1] < 15_000_000
+    finally:
+        tracemalloc.stop()
 
 
 def test_the_error_limit_also_applies_within_one_entry():

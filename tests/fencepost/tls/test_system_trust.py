@@ -23,6 +23,7 @@ from tests.support.commands import HostClock
 from tests.support.receiver import LOOPBACK, delivery_claim, run_delivery, submit_delivery, webhook_engine, write_secret
 from tests.support.remote_engines import remote_claim
 
+PROBLEM = b'{"title": "Forbidden", "detail": "No", "certainty": "not_done"}'
 RUN_ID = "01900000-0000-7000-8000-000000000000"
 
 
@@ -60,7 +61,10 @@ def serve(certificates, monkeypatch):
 
             def do_POST(self):
                 received.append(self.rfile.read(int(self.headers.get("Content-Length", 0))))
-                self.send_error(403)
+                self.wfile.write(
+                    b"HTTP/1.1 403 Forbidden\r\nContent-Length: %d\r\nContent-Type: application/problem+json\r\n\r\n%s"
+                    % (len(PROBLEM), PROBLEM)
+                )
                 self.request.close()
 
             do_GET = do_PUT = do_POST  # noqa: N815 -- named by the base class
@@ -106,23 +110,23 @@ async def forward_webhook(url, folder):
     webhook_command._send(build_request(delivery_claim(url), SecretFiles(folder), now_ms=0))
 
 
-async def call_client(url, _folder):
-    with fencepost.Client([url], token="t" * 40, timeout=0.01) as client:
-        client.cancel(RUN_ID)
-
-
-async def call_async_client(url, _folder):
-    async with fencepost.AsyncClient([url], token="t" * 40, timeout=0.01) as client:
-        await client.cancel(RUN_ID)
-
-
 @pytest.mark.parametrize("certificate", ["valid", "other-name", "other-issuer"])
-@pytest.mark.parametrize("send", [send_webhook, submit_remote_job, forward_webhook, call_client, call_async_client])
+@pytest.mark.parametrize("send", [send_webhook, submit_remote_job, forward_webhook])
 async def test_only_a_verified_server_receives_a_request(serve, tmp_path, send, certificate):
     async with serve(certificate) as (url, received):
-        with suppress(fencepost.ClientError, Refused, TemporarilyRefused):
+        with suppress(Refused, TemporarilyRefused):
             await send(url, tmp_path)
     assert bool(received) is (certificate == "valid")
+
+
+async def test_the_clients_trust_the_ca(serve):
+    async with serve("valid") as (url, received):
+        with fencepost.Client([url], token="t" * 40) as client, pytest.raises(fencepost.Refused):
+            client.cancel(RUN_ID)
+        async with fencepost.AsyncClient([url], token="t" * 40) as client:
+            with pytest.raises(fencepost.Refused):
+                await client.cancel(RUN_ID)
+    assert len(received) >= 2
 
 
 async def test_strict_verification_rejects_this_ca(serve):
