@@ -26,7 +26,7 @@ def decompressing(file: IO[bytes]) -> Iterator[io.BufferedIOBase]:
         InvalidCopy: the compressed data that was read is corrupt or truncated.
     """
     start = file.read(len(_MAGIC))
-    options = {DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
+    options: dict[int, int] = {DecompressionParameter.window_log_max: _WINDOW_LOG_MAX}
     try:
         with (
             io.BufferedReader(_Rewound(start, file)) as whole,
