@@ -608,5 +608,6 @@ def test_reading_a_backup_without_fencepost(cluster, terminal):
     cluster.apply('[[schedule]]\nnamespace = "ops"\nname = "nightly"\nmanual = true\ncommand.argv = ["true"]')
     terminal.run("fencepost backup --into backups")
     (backup,) = (terminal.folder / "backups").iterdir()
-    backup.write_bytes(zstd.decompress(backup.read_bytes()))  # the changelog's upgrade step
+    if cluster.json("status")["cluster_version"] >= 13:
+        backup.write_bytes(zstd.decompress(backup.read_bytes()))  # the changelog's upgrade step
     assert "nightly" in terminal.run(f"python read.py {backup}")
