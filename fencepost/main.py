@@ -20,6 +20,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
     Also makes standard output escape characters that it cannot encode.
     """
+    if argv is None:
+        _turn_off_global_lazy_imports()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # a terminal without UTF-8 is no reason to fail
     try:
@@ -38,6 +40,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         return Exit.REFUSED if error.is_broken_pipe else _fail(str(error), Exit.REFUSED)
     except KeyboardInterrupt:
         return _fail("interrupted", INTERRUPTED)
+
+
+def _turn_off_global_lazy_imports() -> None:
+    """Make only marked imports lazy, also in child processes. A server that imports late could mix two releases."""
+    sys.set_lazy_imports("normal")
+    os.environ.pop("PYTHON_LAZY_IMPORTS", None)
 
 
 def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process: bool) -> int:

@@ -266,7 +266,6 @@ _isolated: Final[dict[str, str]] = {}
 _hooks: Final[dict[Hook, None]] = {}
 _lifespans: Final[dict[object, Function]] = {}
 _setups: Final[dict[Function, None]] = {}
-_importers: Final[dict[Callable[..., None], None]] = {}
 
 
 def task(
@@ -374,8 +373,11 @@ def around_task[H: Hook](hook: H) -> H:
 
     Raises:
         TypeError: the hook is a bare generator or coroutine function.
+        RuntimeError: a running task registers it.
     """
     _check_returns_manager(hook, "hook", "around_task")
+    if hook not in _hooks:
+        _refuse_during_attempt(hook, "hook")
     _hooks[hook] = None
     return hook
 
@@ -401,6 +403,7 @@ def lifespan[L: Callable[[], AbstractContextManager[object] | AbstractAsyncConte
 
     Raises:
         TypeError: the function has a required parameter, or is a bare generator or coroutine function.
+        RuntimeError: a running task registers it.
     """
     if not callable(function):
         raise TypeError(f"a lifespan is a function that returns a context manager, not {type(function).__name__}")
@@ -414,8 +417,20 @@ def lifespan[L: Callable[[], AbstractContextManager[object] | AbstractAsyncConte
     inner = inspect.unwrap(function)
     # As for tasks, the later copy of a module that is loaded twice replaces the earlier one.
     is_top_level = inspect.isfunction(inner) and inner.__qualname__.isidentifier()
-    _lifespans[(_location(inner), inner.__code__.co_firstlineno) if is_top_level else function] = function
+    key = (_location(inner), inner.__code__.co_firstlineno) if is_top_level else function
+    if key not in _lifespans:
+        _refuse_during_attempt(function, "lifespan")
+    _lifespans[key] = function
     return function
+
+
+def _refuse_during_attempt(function: Function, kind: str) -> None:
+    """Fail the import that registers a function too late, before the task can use a module that depends on it."""
+    if CURRENT_RUN.get() is not None or CURRENT_TRACKER.get() is not None:
+        raise RuntimeError(
+            f"{kind} {_location(inspect.unwrap(function))} cannot be registered while a task runs;"
+            " import its module at the top of the task's module"
+        )
 
 
 def _check_returns_manager(function: Function, kind: str, decorator: str) -> None:
@@ -449,23 +464,6 @@ def interruptible_run() -> Run | None:
     return run
 
 
-def defer_import(importer: Callable[..., None]) -> None:
-    """Register a function that imports a framework's task modules. Only `run_deferred_imports` calls it."""
-    _importers[importer] = None
-
-
-def run_deferred_imports(*, is_embedded: bool = False) -> None:
-    """Import the task modules that frameworks know of, unless that is done. For processes that run or apply tasks.
-
-    Args:
-        is_embedded: import only what is safe inside the application. A later call imports the rest.
-    """
-    for importer in tuple(_importers):
-        importer(is_embedded=is_embedded)
-        if not is_embedded:
-            _importers.pop(importer, None)
-
-
 def registered() -> Mapping[str, Function]:
     """Return the tasks of all modules imported so far, by name."""
     return MappingProxyType(_tasks)
@@ -489,6 +487,10 @@ def registered_hooks() -> Collection[Hook]:
 def registered_lifespans() -> tuple[Function, ...]:
     """Return the `lifespan` functions, outermost first."""
     return tuple(_lifespans.values())
+
+
+def count_hooks_and_lifespans() -> int:
+    return len(_hooks) + len(_lifespans)
 
 
 def registered_setups() -> Collection[Function]:

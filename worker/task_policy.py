@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from inspect import getattr_static
+from types import LazyImportType
 from typing import Any, Final, TypeAlias, cast
 
 MAX_RETRY_IN_MS: Final = 7 * 86_400_000
@@ -199,13 +200,21 @@ def describe_unresolved(names: Collection[str]) -> str:
     )
 
 
-def _loaded_exception(name: str) -> type[BaseException] | None:
-    """Return the class that a dotted name refers to. It never imports, not even through a module's `__getattr__`."""
+def _loaded_exception(name: str, followed: tuple[object, ...] = ()) -> type[BaseException] | None:
+    """Return the class that a dotted name refers to. It never imports, not even through a module's `__getattr__`.
+
+    Args:
+        followed: the lazy imports that led to this name.
+    """
     parts = name.split(".")
     for split in range(len(parts) - 1, -1, -1):
         found: object = sys.modules.get(".".join(parts[:split]) or "builtins")
-        for part in parts[split:]:
+        for end, part in enumerate(parts[split:], split + 1):
             found = getattr_static(found, part, None)
+            if type(found) is LazyImportType and found not in followed:
+                target = repr(found).split("'")[1]  # it has no attribute for that
+                found = _loaded_exception(".".join([target, *parts[end:]]), (*followed, found))
+                break
         if issubclass(type(found), type) and issubclass(cast("type", found), BaseException):
             return cast("type[BaseException]", found)
     return None

@@ -9,7 +9,8 @@ from fencepost.django.connections import TaskConnections
 from fencepost.django.discovery import import_task_modules, task_module_names
 from fencepost.django.transactions import watch_transactions
 from fencepost.startup_signal import remember_sigterm
-from fencepost.worker.task import around_task, defer_import, process_setup
+from fencepost.worker.deferred_imports import defer_import
+from fencepost.worker.task import around_task, process_setup
 
 if sys.argv[1:2] == ["fencepost_worker"]:  # loading the project's models and running its checks can take seconds
     remember_sigterm()

@@ -13,6 +13,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.utils.module_loading import autodiscover_modules
 
+from fencepost.worker.deferred_imports import load_lazy_imports
 from fencepost.worker.task import registered
 
 
@@ -33,19 +34,24 @@ def import_task_modules(*, is_embedded: bool) -> None:
         is_embedded: the process is the application's, so its start must not depend on the URLconf.
     """
     with _outside_event_loop():
-        if not (apps.ready or _is_in_last_ready()):
+        if apps.ready or _is_in_last_ready():
+            _import_after_apps(is_embedded=is_embedded)
+        else:
             _import_while_apps_load()
-            return
-        try:
-            _import_urlconf()
-        except Exception as error:
-            if not is_embedded:
-                raise
-            from fencepost.log import get_logger  # noqa: PLC0415 - web processes do not load structlog
+        load_lazy_imports()  # here, because these modules too may query the database
 
-            why = f"{type(error).__name__} while importing ROOT_URLCONF; only the apps' task modules are searched"
-            get_logger("fencepost.django").warning("urlconf_not_imported", why=why, fix="run `manage.py check`")
-        autodiscover_modules(*task_module_names())
+
+def _import_after_apps(*, is_embedded: bool) -> None:
+    try:
+        _import_urlconf()
+    except Exception as error:
+        if not is_embedded:
+            raise
+        from fencepost.log import get_logger  # noqa: PLC0415 - web processes do not load structlog
+
+        why = f"{type(error).__name__} while importing ROOT_URLCONF; only the apps' task modules are searched"
+        get_logger("fencepost.django").warning("urlconf_not_imported", why=why, fix="run `manage.py check`")
+    autodiscover_modules(*task_module_names())
 
 
 def _is_in_last_ready() -> bool:

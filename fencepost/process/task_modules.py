@@ -11,8 +11,9 @@ from typing import Final
 
 from fencepost.errors import InputError
 from fencepost.process.worker.green_threads import LATE_PATCH_FIX, has_patched_threads
+from fencepost.worker import deferred_imports
 from fencepost.worker.engine.python_tasks.signature import Signature, signatures
-from fencepost.worker.task import registered, run_deferred_imports
+from fencepost.worker.task import registered
 from fencepost.worker.task_logger import task_logger
 
 GROUP: Final = "fencepost.tasks"
@@ -30,7 +31,7 @@ class ImportFailure(InputError):
     def __init__(self, subject: str, error: Exception, fix: str = "") -> None:
         report = traceback.TracebackException.from_exception(error)
         # Without the import machinery's frames, none remain if the module's name was only mistyped.
-        machinery = (__file__, "<frozen importlib", import_module.__code__.co_filename)
+        machinery = (__file__, deferred_imports.__file__, "<frozen importlib", import_module.__code__.co_filename)
         report.stack[:] = [frame for frame in report.stack if not frame.filename.startswith(machinery)]
         modules = [frame for frame in report.stack if frame.name == "<module>"]
         headline, _, details = str(error).partition("\n")
@@ -65,6 +66,7 @@ def discover_tasks(modules: Iterable[str], on_import: Callable[[str], None] | No
             import_module(module)
             if module == DJANGO_APP:
                 _set_up_django()
+            deferred_imports.load_lazy_imports(module)  # now, so that their schedules belong to this module
         except Exception as error:
             where = f"--tasks {module}" if module in named else f"the entry point {module} of {GROUP}"
             fix = f"; {_DJANGO_FIX}" if module != DJANGO_APP and _is_django_setup_error(error) else ""
@@ -74,7 +76,7 @@ def discover_tasks(modules: Iterable[str], on_import: Callable[[str], None] | No
         if on_import is not None and module in named:
             on_import(module)
     try:
-        run_deferred_imports()
+        deferred_imports.run_deferred_imports()
     except Exception as error:
         raise ImportFailure("the project's tasks", error) from error
     return signatures(registered())

@@ -40,6 +40,7 @@ from fencepost.testing.prepared_call import PreparedCall, TaskLoop
 from fencepost.testing.shared_lifespans import LIFESPANS
 from fencepost.testing.task_clients import following_tests
 from fencepost.testing.virtual_loop import may_wait_for_a_loop, outside_event_loop
+from fencepost.worker.deferred_imports import load_lazy_imports
 from fencepost.worker.engine.python_tasks.task_result import Result
 
 T = TypeVar("T")
@@ -132,6 +133,7 @@ class _InMemory(BaseClient[Pool]):
 
     def _load_steps(self, files: Sequence[str | os.PathLike[str]], *, force: bool) -> Steps[Applied]:
         """Return the steps that apply schedule files or, without any, the declared schedules; or raise ValueError."""
+        load_lazy_imports()
         try:
             declared = [] if files else declared_entries()
             if not (files or declared):
@@ -184,6 +186,7 @@ class Client(_InMemory[ConnectionPool], blocking.Client):
 
     def advance(self, duration: Duration = 0) -> None:
         """Move virtual time forward, running each job, occurrence and retry at its due time, in this thread."""
+        load_lazy_imports()  # the test may have imported more of the application
         calls, cluster = self._worker.advance(self._time_after_ms(duration)), _RunningCluster(self._worker, self)
         with LIFESPANS.in_use() as must_enter:
             if must_enter:
@@ -227,6 +230,7 @@ class AsyncClient(_InMemory[SessionPool], asynchronous.AsyncClient):
 
     async def advance(self, duration: Duration = 0) -> None:
         """Move virtual time forward, running each job, occurrence and retry at its due time, on this event loop."""
+        load_lazy_imports()  # the test may have imported more of the application
         calls, cluster = self._worker.advance(self._time_after_ms(duration)), _RunningCluster(self._worker, self)
         with LIFESPANS.in_use() as must_enter:
             if must_enter:

@@ -12,6 +12,7 @@ from fencepost.testing.condition_checks import ConditionChecks
 from fencepost.testing.memory_voter import NAME, TIMING, WORKER, ManualClock, MemoryVoter
 from fencepost.testing.prepared_call import PreparedCall
 from fencepost.worker.admission.reports import pending_reports, poll_entry
+from fencepost.worker.deferred_imports import run_deferred_imports
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.http.webhook_response import response_outcome
 from fencepost.worker.engine.outcome_table import StopCause
@@ -43,7 +44,7 @@ from fencepost.worker.protocol import (
     WebhookTarget,
 )
 from fencepost.worker.protocol.targets import method_of, supported_extensions
-from fencepost.worker.task import Function, Run, idempotent_setting, registered, run_deferred_imports, stop_request
+from fencepost.worker.task import Function, Run, idempotent_setting, registered, stop_request
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import dropped_decorator_warning, task_warnings
 

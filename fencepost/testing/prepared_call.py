@@ -13,7 +13,7 @@ from fencepost.testing.virtual_loop import close_after, outside_event_loop
 from fencepost.worker.engine.python_tasks.lifespans import BackgroundLoop
 from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.python_tasks.task_result import Result
-from fencepost.worker.engine.tracked_work import instrumentation
+from fencepost.worker.engine.tracked_work import instrumentation, thread_context
 from fencepost.worker.engine.tracked_work.tracking import Tracker
 from fencepost.worker.task import CURRENT_TRACKER, Run, isolated_modules, registered_hooks
 
@@ -39,6 +39,7 @@ class PreparedCall:
     interruption: BaseException | None = None
 
     def call_blocking(self) -> Result:
+        thread_context.install()
         hooks = (*registered_hooks(), self._note_interruption)
         with _signals_as_on_a_worker(is_isolated=self.run.task in isolated_modules()):
             return copy_context().run(call_blocking, self.function, self.run, hooks)

@@ -18,6 +18,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
+from fencepost.worker.deferred_imports import load_lazy_imports, run_deferred_imports
 from fencepost.worker.engine.isolation.open_files import flush_at_exit
 from fencepost.worker.engine.isolation.task_exit import TaskExit
 from fencepost.worker.engine.isolation.task_signals import TaskSignals
@@ -35,7 +36,6 @@ from fencepost.worker.task import (
     job_id_of,
     registered,
     registered_hooks,
-    run_deferred_imports,
 )
 from fencepost.worker.withheld_secrets import CLIENT_VARIABLE, WITHHELD
 
@@ -153,12 +153,14 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
         import_object(setup)()
     run_deferred_imports()
     import_module(request["module"])
+    hooks = [*map(import_object, request["hooks"])]
+    load_lazy_imports(request["module"])
     if run.task not in registered():
         raise LookupError(
             f"importing {request['module']} did not register task {run.task}; define it at module level, and restart"
             " the worker after changing its code"
         )
-    hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
+    hooks = list(dict.fromkeys([*hooks, *registered_hooks()]))
     hooks.append(partial(_delete_marker, marker))
     WITHHELD.withhold(marker.parent)
     task = signatures({run.task: registered()[run.task]})[run.task]

@@ -8,11 +8,11 @@ import asyncio
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import wraps
+from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,7 +24,7 @@ _KILL_POLL_S: Final = 0.01
 _SPAWNERS: Final = (
     *((os, name) for name in ("fork", "forkpty", "posix_spawn", "posix_spawnp")),
     (subprocess, "_fork_exec"),
-    (sys.modules["_posixsubprocess"], "fork_exec"),
+    (import_module("_posixsubprocess"), "fork_exec"),
 )
 
 

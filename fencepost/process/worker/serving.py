@@ -15,8 +15,8 @@ from typing import Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.process.worker.green_threads import private_running_loop
+from fencepost.worker.deferred_imports import run_deferred_imports
 from fencepost.worker.engine.python_tasks.task_log import IN_TASK_PROCESS
-from fencepost.worker.task import run_deferred_imports
 
 if platform.system() != "Windows":
     from fencepost.process.worker.embedded import run_embedded

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from types import FrameType
 from typing import Final
 
-from fencepost.worker.engine.tracked_work.instrumentation import is_application_code
+from fencepost.worker.application_code import is_application_code
 
 _MAX_LOCATIONS: Final = 3
 

@@ -24,7 +24,15 @@ from fencepost.worker.engine.python_tasks import task_log, task_result
 from fencepost.worker.engine.python_tasks.attempt_context import separate_context
 from fencepost.worker.engine.python_tasks.task_result import Result
 from fencepost.worker.engine.python_tasks.validation_errors import hide_arguments
-from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, stop_request
+from fencepost.worker.task import (
+    CURRENT_RUN,
+    CURRENT_TRACKER,
+    EXITING_HOOKS,
+    Hook,
+    Run,
+    count_hooks_and_lifespans,
+    stop_request,
+)
 from fencepost.worker.withheld_secrets import WITHHELD
 
 if TYPE_CHECKING:
@@ -45,7 +53,7 @@ A result takes up to three to pass each `gather`, `shield` or task group on its 
 
 def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook]) -> Result:
     """Call a blocking task inside its hooks in this thread. Exceptions become the result; a forked child exits."""
-    original_pid = os.getpid()
+    original_pid, registrations = os.getpid(), count_hooks_and_lifespans()
     entered = []
     called = False
     exc_info: ExcInfo = _NO_EXCEPTION
@@ -72,12 +80,12 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
     EXITING_HOOKS.set(None)
     CURRENT_RUN.reset(reset_token)
     del exc_info  # its traceback refers to this frame, and would keep the task's locals alive
-    return result
+    return _check_registrations(result, registrations)
 
 
 async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook]) -> Result:
     """Await a task inside its hooks in this asyncio task. Exceptions become the result; a forked child exits."""
-    original_pid = os.getpid()
+    original_pid, registrations = os.getpid(), count_hooks_and_lifespans()
     entered = []
     called = False
     exc_info: ExcInfo = _NO_EXCEPTION
@@ -107,7 +115,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
         except BaseException as fault:  # noqa: BLE001 - as in `call_blocking`
             result, exc_info = _handle_hook_failure(result, fault, exc_info, run)
     del exc_info  # as in `call_blocking`
-    return result
+    return _check_registrations(result, registrations)
 
 
 def cancel_blocking(run: Run, tracker: Tracker) -> None:
@@ -189,6 +197,14 @@ def _handle_hook_failure(result: Result, fault: BaseException, exc_info: ExcInfo
         return result, exc_info
     logged = task_log.log_failure(run, "interrupted", result.evidence, fault=fault)
     return result._replace(unfinished=_HOOK, logged=logged), (type(fault), fault, fault.__traceback__)
+
+
+def _check_registrations(result: Result, count_at_start: int) -> Result:
+    """Interrupt a success if another thread has registered a hook or lifespan, such as a commit, that the call lacked."""
+    if not result.succeeded or count_hooks_and_lifespans() <= count_at_start:
+        return result
+    note = "a hook or lifespan was registered during the attempt, which ran without it; import its module at startup"
+    return result.with_note(note)._replace(unfinished=_HOOK)
 
 
 def _exit_if_forked(original_pid: int, status: int) -> None:

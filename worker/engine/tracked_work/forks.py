@@ -11,7 +11,8 @@ from collections.abc import Callable
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from fencepost.worker.task import CURRENT_TRACKER
+from fencepost.worker.engine.python_tasks.task_log import IN_TASK_PROCESS
+from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER
 
 _DEFAULT_HANDLERS: Final[dict[int, Any]] = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
 
@@ -47,8 +48,10 @@ def _unblock_signals() -> None:
 
 
 def _reset_after_fork() -> None:
-    """After a fork, drop the worker's tracker, signal handlers and registered resources."""
+    """After a fork, drop the worker's tracker, run, signal handlers and registered resources."""
     CURRENT_TRACKER.set(None)  # another thread may have held the tracker's lock
+    if CURRENT_RUN.get() is not None and not IN_TASK_PROCESS.is_set():
+        CURRENT_RUN.set(None)  # a pool's process serves later attempts too
     if getattr(_forking, "mask", None) is not None:
         _conditions.clear()  # handlers that the child installs are its own
         signal.set_wakeup_fd(-1)

@@ -16,17 +16,17 @@ import threading
 from asyncio.base_subprocess import BaseSubprocessTransport
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from functools import cache, partial, wraps
 from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator, ThreadPool
 from multiprocessing.process import BaseProcess
-from pathlib import Path
 from queue import Queue
 from types import CodeType, SimpleNamespace
 from typing import Any, Final
 
+from fencepost.worker.application_code import is_application_code
 from fencepost.worker.engine.python_tasks.task_result import exit_status
-from fencepost.worker.engine.tracked_work import anyio_threads
+from fencepost.worker.engine.tracked_work import anyio_threads, thread_context
 from fencepost.worker.engine.tracked_work.builtin_wrapper import BuiltinWrapper
 from fencepost.worker.engine.tracked_work.tracking import Tracker
 from fencepost.worker.task import CURRENT_TRACKER, detached
@@ -35,7 +35,6 @@ Original = Callable[..., Any]
 
 _MARK: Final = "_fencepost_tracker"
 """Set on every thread that a task starts: the tracker if the thread is tracked, otherwise None."""
-_INSTALLED: Final = ("/site-packages/", "/dist-packages/")
 _FORWARDERS: Final = (
     *("asyncio.", "wrapt.", "fencepost.process.worker.embedded", __name__),
     *("sentry_sdk.integrations.", "sentry_sdk.utils", "opentelemetry.instrumentation.", "ddtrace.contrib."),
@@ -61,6 +60,7 @@ def install() -> None:
 
     Children that a task forks also get the default SIGTERM and SIGINT handling.
     """
+    thread_context.install()  # first, or its wrapper would pass for the caller of `Thread.start`
     _patch_with_tracking(ThreadPoolExecutor, "submit", _submit_to_thread)
     _patch_with_tracking(ProcessPoolExecutor, "submit", partial(_submit_and_track, "process pool job"))
     _patch_with_tracking(threading.Thread, "start", _start_thread)
@@ -422,27 +422,6 @@ def _called_by_library(tracker: Tracker) -> bool:
             break
         if not module.startswith((*_FORWARDERS, "anyio.")):
             return not is_application_code(module, code, tracker.package)
-    return False
-
-
-def is_application_code(module: str, code: CodeType, task_package: str) -> bool:
-    """Return whether code is in the task's package, or outside the standard library and installed distributions."""
-    package = module.partition(".")[0]
-    is_library = package in sys.stdlib_module_names or _is_installed(package, code.co_filename)
-    return package == task_package or not is_library
-
-
-@cache
-def _is_installed(package: str, file: str) -> bool:
-    """Return whether a file belongs to an installed distribution, including one from `pip install --target`."""
-    if any(each in file for each in _INSTALLED):
-        return True
-    path = Path(file)
-    with suppress(OSError):
-        for root in (each.parent for each in (path, *path.parents) if each.stem == package):
-            entry = b"\n%s," % bytes(path.relative_to(root))
-            if any(entry in b"\n" + record.read_bytes() for record in root.glob("*.dist-info/RECORD")):
-                return True
     return False
 
 

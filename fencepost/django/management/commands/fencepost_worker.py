@@ -12,7 +12,8 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.secret_source import process_variables
 from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import Exit, InputError
-from fencepost.worker.task import registered, run_deferred_imports
+from fencepost.worker.deferred_imports import AllImportsLazy, run_deferred_imports
+from fencepost.worker.task import registered
 
 
 class Command(BaseCommand):
@@ -36,7 +37,10 @@ class Command(BaseCommand):
         """
         if platform.system() == "Windows":
             raise CommandError("Fencepost workers do not run on Windows; run this command in WSL")
-        run_deferred_imports()
+        try:
+            run_deferred_imports()
+        except AllImportsLazy as error:
+            raise CommandError(str(error)) from error
         if not registered():
             raise CommandError("no tasks found; define a @fencepost.task in the tasks.py of an installed app")
         from fencepost.process.worker import accounts, worker_process  # noqa: PLC0415 - cannot be imported on Windows
