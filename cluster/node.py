@@ -298,7 +298,7 @@ class Node:
         """Confirm leadership without a write, and return the applied index. Concurrent calls share one round trip.
 
         A read that follows sees every command that was acknowledged anywhere, or appended here, before this call.
-        Below `READ_ROUNDS_VERSION`, this is `barrier`. It blocks and raises as that does.
+        It blocks and raises as `barrier` does.
         """
         return (await self._submit_and_wait(self._replica.read_barrier)).index
 

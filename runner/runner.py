@@ -182,7 +182,7 @@ class Runner:
         return self._redirects.persistent(self.owner(), self._clock.mono_s())
 
     def record_refusal(self, credential: str, reason: str) -> None:
-        """Record that a worker's request was refused, for a limit, a name conflict or its release. `reason` includes the fix."""
+        """Record that a worker's request was refused, for a limit or a name conflict. `reason` includes the fix."""
         self._refused.record(credential, reason, self._clock.mono_s())
 
     def refused_workers(self) -> Mapping[str, str]:

@@ -12,8 +12,6 @@ from typing import Final
 from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason
 from fencepost.cluster.raft.proposals import OutcomeCallback, Proposals
 
-READ_ROUNDS_VERSION: Final = 12
-"""The cluster version from which every voter names the round in its acknowledgements."""
 MAX_ROUNDS: Final = 1024  # in flight; a leader can be in contact with followers that confirm none
 
 

@@ -40,7 +40,6 @@ from fencepost.cluster.raft.outdated_voters import OutdatedVoters
 from fencepost.cluster.raft.peers import Peers, implausible_frame_reason
 from fencepost.cluster.raft.proposals import OutcomeCallback, Proposals
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
-from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
 from fencepost.cluster.raft.status import build_status, status_message
 from fencepost.cluster.raft.tick_timer import TickTimer
 from fencepost.cluster.raft.voter import Voter
@@ -219,10 +218,6 @@ class Replica:
         Raises:
             NotApplied: as `propose`.
         """
-        # An older voter's acknowledgement names no round, so it could answer a heartbeat from before the read.
-        if self._checkpoint.cluster_version < READ_ROUNDS_VERSION:
-            self.barrier(callback)
-            return
         self._require_leader()
         self._voter.read_rounds.enqueue(callback)
         self.urgent = True

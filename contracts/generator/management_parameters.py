@@ -35,7 +35,7 @@ _UUID7: Final = {
 }
 _MIN_VERSION: Final = (
     "The cluster version that the caller needs. A voter whose release does not support it responds with 400 and does "
-    "nothing. Releases up to 0.11.0 reject this parameter."
+    "nothing."
 )
 _CLUSTER_VERSION: Final = {"type": "integer", "minimum": 1, "maximum": VERSION}
 KEYS: Final = {

@@ -2189,7 +2189,7 @@ components:
           $ref: '#/components/schemas/Interruption'
         stop_cause:
           description: as in `Finish`, or `hook` if a task's hook raised after its success, or `background` if its
-            background processes were killed. From cluster version 12, `background` prevents a retry.
+            background processes were killed. `background` prevents a retry.
           type: string
           maxLength: 64
         in_flight:
@@ -2615,7 +2615,6 @@ components:
           default: kept
         is_closed:
           description: the worker refuses a call that sets such a key, as it does one with an unknown argument.
-            Workers before 0.12.0 never send this.
           type: boolean
           default: false
     WebhookTarget:

@@ -4982,7 +4982,7 @@ components:
       in: query
       required: false
       description: The cluster version that the caller needs. A voter whose release does not support it responds
-        with 400 and does nothing. Releases up to 0.11.0 reject this parameter.
+        with 400 and does nothing.
       schema:
         type: integer
         minimum: 1
@@ -8131,25 +8131,6 @@ components:
         certificate:
           description: host certificate in PEM, if requested and the cluster uses TLS.
           type: string
-    KilledProcessesForm:
-      description: A required schedule's latest finished run, whose command exited with 0 before its background
-        processes.
-      type: object
-      required:
-      - namespace
-      - schedule
-      - run_id
-      - count
-      properties:
-        namespace:
-          type: string
-        schedule:
-          type: string
-        run_id:
-          type: string
-        count:
-          description: the processes that were killed.
-          type: integer
     LateGroupForm:
       description: The occurrences of one schedule, or the one-off jobs of one task, that are unfinished after `required_within`.
       type: object
@@ -8915,8 +8896,7 @@ components:
           description: they are one-off jobs that are required only by default.
           type: boolean
         since:
-          description: when the oldest outstanding work of its schedule or task was due; null from a voter before
-            0.12.0.
+          description: when the oldest outstanding work of its schedule or task was due.
           type:
           - string
           - 'null'
@@ -11797,7 +11777,6 @@ components:
       - failing_tasks
       - unsuccessful_jobs
       - retrying
-      - killed_processes
       - failing_workers
       - outstanding
       - outstanding_counts
@@ -12064,11 +12043,6 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/RetryingForm'
-        killed_processes:
-          description: required commands whose background processes were killed.
-          type: array
-          items:
-            $ref: '#/components/schemas/KilledProcessesForm'
         failing_workers:
           type: array
           items:

@@ -44,9 +44,7 @@ def count_errors(matches: Sequence[MatchForm]) -> list[Group]:
 
 def kind_of(match: MatchForm) -> Hashable:
     """Return what the matches of one group share."""
-    assert match.run is not None, "a rerun or resolution matches only runs"
-    failure = match.group or match.run.run_id  # an owner of 0.11.0 names no group, and truncates errors
-    return failure, match.refusal is None, needed_overrides(match), bool(match.cancelled)
+    return match.group, match.refusal is None, needed_overrides(match), bool(match.cancelled)
 
 
 def _describe_errors(matches: Sequence[MatchForm]) -> str:

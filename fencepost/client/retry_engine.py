@@ -97,7 +97,7 @@ class Tries[T]:
     is_change: bool = False
     sent_before: bool = False
     accepts_stale: bool = False
-    exchange: Callable[[VoterSelector, Request], Steps[Response | None]] = voter_version.exchange
+    exchange: Callable[[Request], Steps[Response | None]] = voter_version.exchange
     went_unanswered: bool = field(default=False, init=False)
     is_refusal_stored: bool = field(default=False, init=False)
     is_result_lost: bool = field(default=False, init=False)
@@ -249,7 +249,7 @@ class RetryEngine:
     def _try(self, tries: Tries[T], url: str, timeout_s: float) -> Steps[T | Fault]:
         """Send the call once, and record what that shows about its outcome and about the address."""
         try:
-            response = yield from tries.exchange(self._selector, replace(tries.request, voter=url, timeout_s=timeout_s))
+            response = yield from tries.exchange(replace(tries.request, voter=url, timeout_s=timeout_s))
             self._rank(url, response)
             if response is None:
                 return Fault(FaultKind.UNREACHABLE, url)

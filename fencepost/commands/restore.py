@@ -28,7 +28,6 @@ def register(commands: Commands) -> None:
         metavar="N",
         help="new generation; must exceed all earlier ones (default: one above the highest in the backup and the old voters' files)",
     )
-    restore.add_argument("--freeze", action="store_true", help="no effect, because every restore starts frozen")
     restore.add_argument(
         "--host",
         type=host_argument,

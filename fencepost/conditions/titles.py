@@ -20,7 +20,6 @@ TITLES: Final = {
     "job_ids_forgotten": "forgotten job IDs",
     "jobs_failed": "failed jobs",
     "jobs_interrupted": "interrupted jobs",
-    "killed_processes": "killed background processes of a required command",
     "late": "late required work",
     "leftover_work": "work left running by a task",
     "long_wait": "long waits for a slot",

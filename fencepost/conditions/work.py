@@ -14,8 +14,6 @@ from fencepost.models.wording import abbreviate, plural, printable
 from fencepost.worker.protocol.declarations import MAX_CHECKED, MAX_DECLARED
 
 QUOTA_WARNING: Final = 0.8
-_NEW_ALERTS_VERSION: Final = 12
-"""Below it, an owner of 0.11.0 may take over, and would fail to look up an open alert of a condition that it lacks."""
 DEPLOYMENT_S: Final = 3_600.0
 """How long a deployment may take from its first new worker to its apply."""
 _PLAIN_EXAMPLE: Final = re.compile(r"[^:]*(:[\w:-]+)?", re.ASCII)
@@ -29,10 +27,8 @@ _LISTS: Final = {
     "unapplied": "namespaces with schedules that were never applied",
     "calendars": "calendars that end soon",
     "retrying": "schedules that are being retried",
-    "killed_processes": "schedules whose background processes were killed",
     "unknown_required": "required schedules and tasks with an unknown outcome",
 }
-_WAIT_FOR_PROCESSES: Final = 'Make the command wait for its processes; in a shell script, end with "wait".'
 
 _STUCK_LINE: Final = " has the line at which it is stuck. Restart its worker if it does not return."
 
@@ -294,8 +290,6 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=DEPLOYMENT_S,
 )
 def _never_applied(status: StatusForm) -> Iterator[Finding]:
-    if status.cluster_version < _NEW_ALERTS_VERSION:
-        return
     for each in status.unapplied or ():
         namespace = printable(each.namespace)  # no apply has validated these names
         names = ", ".join(f"{namespace}/{printable(name)}" for name in each.names)
@@ -322,8 +316,6 @@ def _never_applied(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=SOON_S,
 )
 def _definitions_refused(status: StatusForm) -> Iterator[Finding]:
-    if status.cluster_version < _NEW_ALERTS_VERSION:
-        return
     for source in map(printable, status.refused_definitions):
         yield Finding(f"The definitions in {source} were refused, so the previous ones keep running.", source)
 
@@ -344,28 +336,6 @@ def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
                 f" {plural(each.schedules, 'schedule')} in {each.namespace}."
             )
             yield Finding(cause, each.name, each.namespace, count=each.schedules)
-
-
-@catalog.define(
-    "killed_processes",
-    "info",
-    subject="schedule",
-    cause="In a required schedule's latest finished run, the command exited with 0 and left background processes, which"
-    " were killed. Its worker, of a release before 0.12.0, reported a success, but their work may not be done.",
-    next_step=f"{_WAIT_FOR_PROCESSES} Check the effects of that run.",
-    notify_after_s=None,
-)
-def _killed_processes(status: StatusForm) -> Iterator[Finding]:
-    for each in status.killed_processes:
-        processes = "1 background process" if each.count == 1 else f"{each.count:,} background processes"
-        yield Finding(
-            f"The command of {each.namespace}/{each.schedule} exited with 0, but left {processes}, which Fencepost"
-            " killed. Its work may be incomplete.",
-            each.schedule,
-            each.namespace,
-            next_step=Message(f"{_WAIT_FOR_PROCESSES} See ", show_run(each.run_id), ", and check its effects."),
-            run_id=each.run_id,
-        )
 
 
 @catalog.define(

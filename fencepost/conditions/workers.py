@@ -95,7 +95,7 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause="The owner keeps refusing a worker: connections are scarce, its credential exceeds a limit, another process"
-    " has its name, its release is too old, or its ledger belongs to another cluster or a later generation.",
+    " has its name, or its ledger belongs to another cluster or a later generation.",
     next_step=f"`fencepost status` gives the reason. For a ledger, see {cite('docs/incidents/disaster-recovery.md')}.",
 )
 def _worker_refused(status: StatusForm) -> Iterator[Finding]:

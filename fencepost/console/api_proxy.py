@@ -18,7 +18,6 @@ from fencepost.client.retry_engine import Limits, RetryEngine, Tries
 from fencepost.cluster.http.listener import normalize_headers, read_body
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, malformed_request, unauthorized
 from fencepost.cluster.http.routing import RouteTable
-from fencepost.failover.selector import VoterSelector
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 
@@ -84,7 +83,7 @@ class ApiProxy:
         return response
 
 
-def _send_unchanged(_: VoterSelector, request: Request) -> Steps[Response | None]:
+def _send_unchanged(request: Request) -> Steps[Response | None]:
     """Leave the check of the voter's version to the caller, whose `min_version` is forwarded."""
     return (yield request)
 

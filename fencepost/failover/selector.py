@@ -54,14 +54,10 @@ class VoterSelector:
     """The order of a caller's addresses, and the recent probes, which its concurrent requests share.
 
     All state is hints, updated by single assignments, so threads and forks share it without a lock.
-
-    Attributes:
-        checked_urls: the addresses whose status has shown that they are not too old (`client/voter_version.py`).
     """
 
     def __init__(self, urls: Iterable[str], mono_s: Callable[[], float]) -> None:
         self.mono_s = mono_s
-        self.checked_urls: set[str] = set()
         self._avoid_until_s = dict.fromkeys(urls, -math.inf)
         self._owner_url: str | None = None
         self._replaced_s: dict[str, float] = {}

@@ -2,6 +2,6 @@
 
 from typing import Final
 
-LOWEST_RUNNING_VERSION: Final = 11
-"""Voters only replay the commands of lower versions, and clients refuse a cluster that is below it."""
+LOWEST_RUNNING_VERSION: Final = 12
+"""Voters only replay the commands of lower versions, and clients refuse a voter that cannot run at it."""
 MIN_VERSION_PARAMETER: Final = "min_version"

@@ -42,7 +42,6 @@ from fencepost.provisioning.restore_placement import Placement, plan_placement
 from fencepost.provisioning.voter_folders import create_disks, load_voters
 from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries, schema_upgrade
 from fencepost.runner.checkpoint.tables.access import events
@@ -60,6 +59,11 @@ _RECONNECT_WORKERS: Final = (
 _MOVED_EARLIER: Final = (
     "  a schedule that has since run at an earlier time runs again at its old time,"
     " unless you apply its current definition first"
+)
+_EARLY_WORK: Final = (
+    "  look for work that was done early since the backup, by `trigger` or by hand, or it will run again; record it with"
+    " `fencepost resolve NAME --period PERIOD --done --because TEXT`, or without `once`, pause its schedule past that time"
+    " with `fencepost disable NAME --until TIME`"
 )
 _RESOLVE_ALERTS: Final = (
     "  first resolve this cluster's open alerts in PagerDuty:"
@@ -129,7 +133,6 @@ class Restored:
         scheduled_jobs: number of one-off jobs that are not due yet.
         paused_required: the required schedules that a pause in the backup stops.
         uses_pagerduty: the backup has a notification rule for PagerDuty.
-        cluster_version: that of the backup, at which the cluster starts.
     """
 
     taken_ms: int
@@ -144,7 +147,6 @@ class Restored:
     scheduled_jobs: int
     paused_required: Sequence[str] = ()
     uses_pagerduty: bool = False
-    cluster_version: int = VERSION
 
 
 def restore_backup(
@@ -206,7 +208,6 @@ def restore_backup(
         scheduled_jobs=loaded.scheduled_jobs,
         paused_required=loaded.paused_required,
         uses_pagerduty=loaded.uses_pagerduty,
-        cluster_version=origin.cluster_version,
     )
 
 
@@ -376,15 +377,6 @@ def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Even
     return 0, False
 
 
-def _advise_on_early_work(cluster_version: int) -> str:
-    """Return the step for occurrences that are still to come, although a lost manual run or resolution did their work."""
-    check = "look for work that was done early since the backup, by `trigger` or by hand, or it will run again"
-    pause = "pause its schedule past that time with `fencepost disable NAME --until TIME`"
-    if not Feature.NAMED_PERIODS.is_in(cluster_version):
-        return f"{check}; {pause}"
-    return f"{check}; record it with `fencepost resolve NAME --period PERIOD --done --because TEXT`, or without `once`, {pause}"
-
-
 def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
     """Report a restore, the units in `started`, and what remains to be done."""
     placement = restored.placement
@@ -418,7 +410,7 @@ def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
         *([_RECONNECT_WORKERS] if placement.config.voters != placement.old_urls else []),
         "  apply your schedule files again, if they have changed since the backup",
         "  repeat any cancel, disable, delete or postponement since the backup",
-        *([f"  {_advise_on_early_work(restored.cluster_version)}"] if restored.schedules else []),
+        *([_EARLY_WORK] if restored.schedules else []),
         "  fencepost unknown    # lists the runs that need an attestation",
         *([f"  {attest_restored_command(recovery_config)}"] if restored.runs else []),
         "  fencepost runs --outstanding   # lists the required work that has no recorded success",

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.stop_result import result_from_evidence
@@ -57,11 +56,11 @@ def fence_op(worker: str, request: FenceRequest) -> FenceOp:
     return FenceOp(request.binding.run_id, request.binding.attempt, "worker_asked", worker=worker)
 
 
-def report_op(worker: str, report: AnyReport, version: int) -> ReportOp:
+def report_op(worker: str, report: AnyReport) -> ReportOp:
     """Build the op that records a report. A stop from a worker or ledger before 0.3 has its result only in its text."""
     if isinstance(report, ConfirmStopped) and report.result is UNSET:
         report = replace(report, result=result_from_evidence(report.evidence, report.exit_code))
-    if isinstance(report, Finish) and Feature.NOT_IDEMPOTENT_BY_DEFAULT.is_in(version):
+    if isinstance(report, Finish):
         report = _with_cut_off(report)
     return ReportOp(worker, report)
 
@@ -71,7 +70,7 @@ def _with_cut_off(finish: Finish) -> Finish:
     if finish.reason == EXIT and finish.exit_code in KILLED_EXIT_CODES and finish.failure_kind is UNSET:
         return replace(finish, failure_kind=CUT_OFF, stop_cause=KILL)
     if finish.retry_request == AFTER_STOP and finish.retry_after_ms is None:
-        # A worker of 0.11 reports `raise_if_cancelled` as a request. Only `RetryLater` comes with a delay.
+        # A worker or ledger before 0.12 has `raise_if_cancelled` as a request. Only `RetryLater` comes with a delay.
         return replace(finish, failure_kind=CUT_OFF, retry_request=UNSET)
     return finish
 

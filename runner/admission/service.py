@@ -65,9 +65,6 @@ _CONGESTED: Final = (
     "the owner keeps dropping new connections, so it cannot detect lost workers; raise the voters' limit on open files"
     " or CPU, or stop whatever else connects to the admission port"
 )
-_TOO_OLD: Final = (
-    "it runs a release before 0.8.0, so it gets no new work, although its results are recorded; upgrade Fencepost on it"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,8 +147,6 @@ class Admission:
             listing = await self._read_listing(worker, message, {})
             return self._poll_reply(owned, worker, listing, relist=True)
         owned.record_rollback_report(worker, report)
-        if contact.is_too_old:
-            self._runner.record_refusal(credential, _TOO_OLD)
         # A worker learns at once of a rollback, and of the restore that has resolved one.
         must_learn = message.witnessed is not None and (message.witnessed.proof is None) is not (report is None)
         if previous is None or previous.incarnation != incarnation:
@@ -299,7 +294,7 @@ class Admission:
         await self._check_lineage(message)
         requests = message.permits or []
         denial = _screen_permits(owned, principal.name, message.number, requests)
-        reports = [report_op(principal.name, item, owned.cluster_version) for item in message.items]
+        reports = [report_op(principal.name, item) for item in message.items]
         permits = [permit_op(principal, item) for item in requests] if denial is None else []
         with (
             self._reserve_queue(principal, len(reports) + len(permits)),

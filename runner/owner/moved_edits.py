@@ -5,9 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.models.shift import PARTLY_PAUSED
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Replanned, SetEnabled
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.owner.edits import edited_schedules
@@ -22,16 +20,15 @@ def concerns_shift(op: Op, rows: Mapping[FullName, Schedule]) -> bool:
     return any(rows[name].is_shifted for name in edited_schedules(op) if name in rows)
 
 
-def with_replanning(op: Op, rows: Mapping[FullName, Schedule], head: Head, now_ms: int, version: int) -> Op:
+def with_replanning(op: Op, rows: Mapping[FullName, Schedule], head: Head, now_ms: int) -> Op:
     """Return an edit that `concerns_shift`, with its field `replanned`."""
     if isinstance(op, Apply):
-        replanned = tuple(_for_version(each, version) for each in _replan_apply(op, rows, head, now_ms))
+        replanned = tuple(_replan_apply(op, rows, head, now_ms))
         return replace(op, replanned=replanned or UNSET)
     if isinstance(op, Delete):
         return replace(op, replanned=replan_removal(rows[op.namespace, op.name], head, now_ms))
     if isinstance(op, SetEnabled) and op.enabled and not op.catch_up:
-        resumed = replan_resumption(rows[op.namespace, op.name], head, now_ms)
-        return replace(op, replanned=_for_version(resumed, version))
+        return replace(op, replanned=replan_resumption(rows[op.namespace, op.name], head, now_ms))
     return op
 
 
@@ -43,21 +40,11 @@ def with_removals(op: Op, names: Mapping[str, Sequence[str]]) -> Op:
     return replace(op, affected=tuple(sorted(affected)), successors={**(op.successors or {}), **dict.fromkeys(names)})
 
 
-def end_of_pause(row: Schedule, head: Head, version: int) -> EndPause:
+def end_of_pause(row: Schedule, head: Head) -> EndPause:
     """Return the operation that ends an expired pause. An occurrence that is due at its very end runs."""
     if not row.is_shifted or row.resume_ms is None:
         return EndPause(row.schedule_id)
-    return EndPause(row.schedule_id, _for_version(replan_resumption(row, head, row.resume_ms - 1), version))
-
-
-def _for_version(replanned: Replanned, version: int) -> Replanned:
-    """Leave out what an older voter cannot read. The end of a pause then knows only the last definition."""
-    if Feature.PARTLY_PAUSED.is_in(version):
-        return replanned
-    skipped = (
-        replace(each, reason="missed_window") if each.reason == PARTLY_PAUSED else each for each in replanned.skipped
-    )
-    return replace(replanned, moves=replace(replanned.moves, pause_start=UNSET), skipped=tuple(skipped))
+    return EndPause(row.schedule_id, replan_resumption(row, head, row.resume_ms - 1))
 
 
 def _replan_apply(op: Apply, rows: Mapping[FullName, Schedule], head: Head, now_ms: int) -> Iterator[Replanned]:

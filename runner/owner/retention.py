@@ -14,7 +14,6 @@ from fencepost.runner.calendar import BadExpression, timing_of
 from fencepost.runner.calendar.periods import Unit, period_in, unit_of
 from fencepost.runner.checkpoint.apply.runs.expired import expired_history, is_tombstone_expired
 from fencepost.runner.checkpoint.ops import VERSION, Op
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.records import Schedule
@@ -142,7 +141,7 @@ def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int
     expired = [row for row in rows if _has_expired(db, row, before_ms, now_ms, version)]
     found, kept_after_ms = [], {}
     for row in expired:
-        if (start_ms := _kept_period_start_ms(db, row, now_ms, version)) is not None:
+        if (start_ms := _kept_period_start_ms(db, row, now_ms)) is not None:
             if not _has_expired(db, row, min(before_ms, start_ms - 1), now_ms, version):
                 continue
             kept_after_ms[row.schedule_id] = start_ms - 1
@@ -155,12 +154,12 @@ def _has_expired(db: sqlite3.Connection, row: Schedule, before_ms: int, now_ms: 
     return bool(expired.planned or expired.manual or expired.skips) or is_tombstone_expired(db, row, now_ms)
 
 
-def _kept_period_start_ms(db: sqlite3.Connection, row: Schedule, now_ms: int, version: int) -> int | None:
+def _kept_period_start_ms(db: sqlite3.Connection, row: Schedule, now_ms: int) -> int | None:
     """Return the start of a schedule's current month, quarter or year, if its history must outlast `retention`.
 
     After a move to a later day, only that history shows that the period's work is done. `once` has records of its own.
     """
-    if not Feature.SETTLED_REPEATS.is_in(version) or not is_not_idempotent(row.spec, version):
+    if not is_not_idempotent(row.spec):
         return None
     if row.spec.once or row.deleted_ms is not None:
         return None

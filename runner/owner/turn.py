@@ -285,7 +285,7 @@ def plan_turn(
         elif not _must_wait(entry.op, batch, view) and _plan_before_edit(
             batch, entry, view, owned, caught_up, context.now_ms
         ):
-            _add_edit(batch, entry, view, caught_up, context.now_ms, owned.cluster_version)
+            _add_edit(batch, entry, view, caught_up, context.now_ms)
         else:
             batch.put_back.append(entry)
     deadlines = _deadline_ops(view, owned, context, timing)
@@ -299,14 +299,12 @@ def plan_turn(
     return batch
 
 
-def _add_edit(
-    batch: TurnBatch, entry: QueuedOp, view: TurnView, caught_up: set[str], now_ms: int, version: int
-) -> None:
+def _add_edit(batch: TurnBatch, entry: QueuedOp, view: TurnView, caught_up: set[str], now_ms: int) -> None:
     """Add an edit whose schedules' due occurrences have been planned."""
     edited = (view.edited.get(name) for name in edited_schedules(entry.op))
     needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
     batch.has_edit, batch.has_moved_edit = True, concerns_shift(entry.op, view.edited)
-    op = with_replanning(entry.op, view.edited, view.head, now_ms, version) if batch.has_moved_edit else entry.op
+    op = with_replanning(entry.op, view.edited, view.head, now_ms) if batch.has_moved_edit else entry.op
     batch.items.append(BatchItem(op, entry, frozenset(needs)))
 
 
@@ -409,7 +407,7 @@ def _deadline_ops(view: TurnView, owned: OwnedEpoch, context: TurnContext, timin
         yield from (FenceOp(each.run_id, each.n, MISSED_WINDOW) for each in view.expired_claims)
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
-        yield from (end_of_pause(row, view.head, owned.cluster_version) for row in view.resuming)
+        yield from (end_of_pause(row, view.head) for row in view.resuming)
         yield from view.following
 
 

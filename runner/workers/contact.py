@@ -42,7 +42,6 @@ class Contact:
         reserve: its free slots that only notifications may use.
         leaves: it is shutting down gracefully.
         extensions: the target extensions that it supports (`worker.protocol.targets`).
-        is_too_old: its release is before 0.8.0, so it gets no work. Those of 0.8.0 to 0.11.0 send identical polls.
         listed_pools: the pools to which its configuration restricts it, if any.
         omitted_pools: pools that its credential names but that restriction excludes.
         users: the users that it allows; None if it does not list them.
@@ -78,7 +77,6 @@ class Contact:
     reserve: int = 0
     leaves: bool = False
     extensions: frozenset[str] = frozenset()
-    is_too_old: bool = False
     denied_pools: frozenset[str] = frozenset()
     listed_pools: frozenset[str] | None = None
     omitted_pools: frozenset[str] = frozenset()

@@ -66,11 +66,7 @@ class Fleet:
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
         if problem is not None or target is None:
             return problem
-        current = [each for each in serving if not each.is_too_old]
-        if serving and not current:
-            message = f"its workers are too old: upgrade Fencepost on {_names(serving)}"
-            return TargetProblem("version", kind_of(target), message)
-        return self._diagnose_target(target, used, current)
+        return self._diagnose_target(target, used, serving)
 
     def worker_names(self) -> list[str]:
         return [each.worker for each in self._connected]

@@ -23,7 +23,7 @@ from fencepost.worker.protocol import MAX_ITEMS, Binding, Held, Poll, Reports, S
 from fencepost.worker.protocol.declarations import NO_DECLARATIONS, Declarations
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, Taken
-from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, supported_extensions
+from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
 INSTANCE_RETENTION_S: Final = 600.0
@@ -215,7 +215,6 @@ class WorkerRegistry:
             since_s=served_s if same is None else same.since_s,
             serves=None if poll.serves is None else frozenset(poll.serves),
             extensions=supported_extensions().intersection(poll.extensions),
-            is_too_old=IDEMPOTENT_EXTENSION not in poll.extensions,
             tasks=tasks,
             slot_limits=poll.places,
             taken=free.taken,
@@ -232,8 +231,6 @@ class WorkerRegistry:
             update_number=0 if overtaking is None else overtaking.update_number,
             reported=frozenset() if overtaking is None else overtaking.reported,
         )
-        if contact.is_too_old:  # its polls still count, so that its running attempts are not lost and can be stopped
-            contact = replace(contact, slots=0, reserve=0)
         self._store(contact)
         self._contacts.move_to_end(worker)
         return contact
@@ -246,7 +243,7 @@ class WorkerRegistry:
     def record_reports(self, worker: str, message: Reports) -> None:
         """Count the slots that a worker's reports have freed, so that the command that records them can refill those."""
         contact, update = self._contacts.get(worker), message.slot_update
-        if contact is None or contact.revoked or contact.is_too_old or update is msgspec.UNSET:
+        if contact is None or contact.revoked or update is msgspec.UNSET:
             return
         if _is_same_process(contact, update) and message.number > max(contact.number, contact.update_number):
             reported = frozenset((each.run_id, each.attempt) for each in message.items)

@@ -152,7 +152,7 @@ def test_an_upgraded_installation_outlasts_the_node_of_a_worker(images, tmp_path
         release.use_chart(ROOT)
         release.values["worker"]["probes"] = True
         release.write_values(image="localhost/fencepost:1")
-        release.run_section("From a cluster version below 11")
+        release.run_section("From a cluster version below 12")
         nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in release.pods()}
         assert {nodes["fencepost-worker-1"], nodes["fencepost-worker-2"]} == {"node1", "node2"}
 

@@ -1,14 +1,12 @@
 """What reads add to the logs of three real voters."""
 
 import sqlite3
-from contextlib import closing, nullcontext
+from contextlib import closing
 
 import pytest
 
 from fencepost import Client
-from fencepost.cluster.entry import COMPARE, NO_OP
-from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
-from tests.processes.test_version_hold import holding
+from fencepost.cluster.entry import COMPARE
 from tests.support.processes import STABLE_OWNER, Cluster, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
@@ -29,19 +27,14 @@ def agreed_log(cluster):
     return wait_for("equal logs", lambda: (found := logs(cluster)).count(found[0]) == len(found) and found[0])
 
 
-@pytest.mark.parametrize(("is_held", "reads"), [(False, 300), (True, 10)], ids=["current", "held"])
-def test_a_read_adds_a_log_entry_only_under_a_hold(tmp_path, is_held, reads):
-    hold = holding(READ_ROUNDS_VERSION - 1) if is_held else nullcontext()
-    with hold, running_cluster(tmp_path, workers=0, made=Cluster(tmp_path).set_timing(**TIMING)) as cluster:
+def test_a_read_adds_no_log_entry(tmp_path):
+    with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path).set_timing(**TIMING)) as cluster:
         cluster.wait_for_owner()
         with Client.from_config(cluster.dir / "operator.toml") as client:
             job = client.submit("pay", namespace="shop", id="order-1", delay="1d")
             before = agreed_log(cluster)
-            for _ in range(reads):
+            for _ in range(300):
                 job.status()
             assert not client.submit("pay", namespace="shop", id="order-1", delay="1d").created
             added = agreed_log(cluster)[len(before) :]
-    if is_held:
-        assert added.count(NO_OP) > reads
-    else:
-        assert added == []
+    assert added == []

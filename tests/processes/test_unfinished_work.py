@@ -5,8 +5,7 @@ from collections import Counter
 import pytest
 
 import fencepost
-from tests.support.processes import ENVIRON, ROOT, Cluster, wait_for
-from tests.support.releases import release_build
+from tests.support.processes import Cluster, wait_for
 
 pytestmark = pytest.mark.processes
 
@@ -76,20 +75,13 @@ retry = {{ attempts = 2, backoff = "0s" }}
 """
 
 
-@pytest.fixture(params=["current", "held", pytest.param("previous", marks=pytest.mark.host)])
-def voters(request):
-    return request.param
-
-
 @pytest.fixture
-def cluster(tmp_path, voters, monkeypatch):
+def cluster(tmp_path):
     made = Cluster(tmp_path, voters=1)
     (tmp_path / "shop.py").write_text(TASKS)
     (tmp_path / "upload.sh").write_text(SCRIPT)
-    if voters == "held":
-        monkeypatch.setitem(ENVIRON, "FENCEPOST_HOLD_CLUSTER_VERSION", "11")
     try:
-        made.start("node1", program=release_build() if voters == "previous" else ROOT)
+        made.start("node1")
         made.start("worker", options=["--tasks", "shop"])
         wait_for("the worker", lambda: (made.json("status") or {}).get("workers"))
         yield made
@@ -109,15 +101,12 @@ def wait_until_all_are(cluster, state):
     return {each["schedule"]: each["run_id"] for each in wait_for(f"every run to be {state}", runs)}
 
 
-def test_it_is_interrupted_and_completes_after_a_rerun(cluster, voters):
+def test_it_is_interrupted_and_completes_after_a_rerun(cluster):
     cluster.apply("".join(SCHEDULE.format(name=name, target=target) for name, target in TARGETS.items()))
     for name in TARGETS:
         assert cluster.cli("trigger", f"test/{name}").returncode == 0
     run_ids = wait_until_all_are(cluster, "Quiesced")
-    started = Counter(f"started {name}" for name in TARGETS)
-    if voters != "current":  # cluster version 11 retries any interruption of idempotent work
-        started["started sync"] += 1
-    assert effects(cluster) == started
+    assert effects(cluster) == Counter(f"started {name}" for name in TARGETS)
 
     assert "ConnectionError: the commit failed" in cluster.cli("show", run_ids["isolated"]).stdout
     shown = " ".join(cluster.cli("show", run_ids["upload"]).stdout.split())
@@ -133,10 +122,5 @@ def test_it_is_interrupted_and_completes_after_a_rerun(cluster, voters):
 
     with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
         job = client.submit("pay", namespace="test", id="1", args={"payment": {"amount": 9, "currency": "USD"}})
-        if voters == "previous":  # they offer the run to this worker, which refuses it
-            assert job.wait(60).state == "Failed"
-        else:
-            wait_for(
-                "`show` to name the field", lambda: "'currency'" in cluster.cli("show", job.status().run_id).stdout
-            )
+        wait_for("`show` to name the field", lambda: "'currency'" in cluster.cli("show", job.status().run_id).stdout)
     assert "paid" not in effects(cluster)

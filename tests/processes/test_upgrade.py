@@ -16,7 +16,6 @@ from fencepost import Client
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.debian_python import DEBIAN_PYTHON, OnDebiansPython
 from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, events, running_cluster, wait_for
-from tests.support.pseudo_terminal import Terminal
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build, run_python
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches, timestamps_between
 from tests.upgrades.replay import rows_of
@@ -365,21 +364,6 @@ def test_a_program_for_the_released_python_client_keeps_working(tmp_path, progra
         cluster.stop()
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "charges.log").read_text().split() == CHARGES[program]
-
-
-@pytest.mark.gate
-def test_an_old_owner_never_gives_an_empty_list_of_decisions(tmp_path):
-    cluster = Cluster(tmp_path, voters=1, init_with=release_build())
-    try:
-        cluster.start("node1", program=release_build())
-        wait_for("an owner", cluster.owner)
-        listed = cluster.cli("decisions", "--json")
-        assert (listed.returncode, "upgrade all voters" in listed.stderr) == (1, True), listed.stderr
-        with Terminal("recover", config=cluster.dir / "operator.toml") as terminal:
-            assert terminal.finish() == 1
-            assert "node1 runs a release before 0.12.0" in terminal.screen
-    finally:
-        cluster.stop()
 
 
 @pytest.mark.gate

@@ -3,7 +3,6 @@
 import re
 from functools import cache
 
-from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from tests.support.processes import ROOT
@@ -27,10 +26,6 @@ def test_only_the_state_machine_checks_an_old_feature():
     found = {file: names for file, names in old_features_by_file().items() if names}
     outside = {file: names for file, names in found.items() if not file.startswith(STATE_MACHINE)}
     assert outside == {}, "these features are always on: delete their checks, their other branches and SINCE entries"
-
-
-def test_reads_fall_back_to_a_barrier_only_while_a_cluster_can_need_it():
-    assert LOWEST_RUNNING_VERSION < READ_ROUNDS_VERSION, "delete that constant, its check and this test"
 
 
 def test_every_old_feature_is_still_checked():

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.tables import queries, schema
-from fencepost.worker.protocol import Accept
 from fencepost.worker.protocol.frozen_target import digest_of
 from tests.support.management import CLUSTER
 from tests.support.required import DAY_MS, Site, schedule
@@ -18,7 +17,6 @@ DUE_MINUTE = 31 * 24 * 60
 """The first of February. The site's clock shows the third."""
 KINDS = {
     "healthy": "its run succeeded, and its earlier history was pruned",
-    "killed": "its run succeeded, and left processes that were killed",
     "paused": "it has been paused for a month, without an end",
     "failed": "its run failed, and is outstanding",
     "missed": "its occurrence was skipped, and is outstanding",
@@ -97,10 +95,6 @@ async def _create_first_customers(site, kinds):
         site.succeed(site.due(DUE_MINUTE, name_of("healthy")))
         site.db.execute("UPDATE schedules SET pruned_before_ms = created_ms WHERE name = ?", (name_of("healthy"),))
         site.voter.machine.clear_caches()
-    if "killed" in kinds:
-        run_id = site.launch(site.due(DUE_MINUTE, name_of("killed")))
-        site.report(run_id, Accept, execution_id="x", started_ms=site.clock.now_ms)
-        site.report(run_id, succeeded=True, reason=None, exit_code=0, ended_ms=site.clock.now_ms, killed_processes=2)
     if "failed" in kinds:
         site.fail(site.due(DUE_MINUTE, name_of("failed")))
     if "missed" in kinds:

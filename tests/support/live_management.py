@@ -68,7 +68,7 @@ class LiveOwner(FakeOwner):
         rows = schedule_lists.by_name(self.voter.db, sorted(edited_schedules(op)))
         if not concerns_shift(op, rows):
             return op
-        return with_replanning(op, rows, queries.head(self.voter.db), self.voter.clock.now_ms, self.version)
+        return with_replanning(op, rows, queries.head(self.voter.db), self.voter.clock.now_ms)
 
 
 def live_cluster() -> tuple[Voter, Voter, LiveOwner]:

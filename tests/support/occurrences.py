@@ -86,9 +86,7 @@ class ScheduleDriver:
             for run_id in queries.expired_pending_run_ids(self.db, now_ms, 100):
                 self.live.commit(CloseOp(run_id))
             for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
-                self.live.commit(
-                    end_of_pause(queries.schedule(self.db, schedule_id), queries.head(self.db), self.live.version)
-                )
+                self.live.commit(end_of_pause(queries.schedule(self.db, schedule_id), queries.head(self.db)))
             for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
                 for op in plan_before_edit(row, queries.head(self.db), now_ms)[0]:
                     assert self.live.commit(op).kind == "done"

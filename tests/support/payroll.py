@@ -116,7 +116,7 @@ class Payroll(ScheduleDriver):
         for run_id in queries.expired_pending_run_ids(self.db, now_ms, 100):
             self.live.commit(CloseOp(run_id))
         for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
-            ending = end_of_pause(queries.schedule(self.db, schedule_id), queries.head(self.db), self.live.version)
+            ending = end_of_pause(queries.schedule(self.db, schedule_id), queries.head(self.db))
             assert self.live.commit(ending).kind == "done"
         for row in list(queries.schedules(self.db)):
             next_ms = next_fire_time_of(row).next_ms if row.enabled else None

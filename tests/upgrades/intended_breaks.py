@@ -4,10 +4,15 @@ Under the kind of a snapshot (`surface-KIND.txt`), map a regular expression to w
 start of each missing line, and must match at least one. Empty these tables when a release is frozen.
 """
 
+_KILLED_PROCESSES = {r".*(200|answer|-> )\.killed_processes\b": "no list that only workers before 0.12.0 could fill"}
+
 INTENDED_BREAKS: dict[str, dict[str, str]] = {
-    "declared": {},
-    "observed": {},
+    "declared": {
+        **_KILLED_PROCESSES,
+        r"cli restore --freeze": "no option that has no effect",
+    },
+    "observed": {**_KILLED_PROCESSES},
     "columns": {},
-    "mcp": {},
+    "mcp": {**_KILLED_PROCESSES},
     "chart": {},
 }

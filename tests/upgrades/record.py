@@ -53,7 +53,7 @@ MODULES = """
     apply_outcomes apply_ownership apply_past_times apply_renames apply_retiming attempt_hosts backfilling
     cancellation chain_cautions condition_monitor decisions dependants dependent_work distant_jobs draining
     early_runs exclusion_edits failed_starts failure_groups forced_backfills found_jobs held_back_dependants
-    holiday_edits idempotent interval_origin job_routes joining killed_processes lasting_failures late_alerts
+    holiday_edits idempotent interval_origin job_routes joining lasting_failures late_alerts
     late_dependants local_times loop lost_work manual_run_periods marks missed_payments moved_and_retimed
     moved_edits moved_history named_periods never_applied occurrence_rules once_advice once_edits once_payments
     once_planning once_refusals once_skips once_trigger ordinary_edits outstanding_alerts pages params queue_alerts

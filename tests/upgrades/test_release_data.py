@@ -227,11 +227,11 @@ def assert_paused_payday_not_lost(cluster):
 
 
 def assert_version_10_features_kept(cluster, release):
-    """Check an origin, the report of killed processes, and the local times from before an edit of the time zone."""
+    """Check an origin, a success with killed processes, and the local times from before an edit of the time zone."""
     assert cluster.json("next", "demo/payroll")[0]["at"] == "2037-01-09T09:00:00Z"
     if CLUSTER_VERSIONS[release] < 12:  # later workers report such a command as interrupted
-        killed = saved_json(release, "killed-processes")
-        assert cluster.json("status")["killed_processes"] == killed != []
+        (killed,) = saved_json(release, "killed-processes")
+        assert cluster.json("show", killed["run_id"])["state"] == "Succeeded"
 
     run_id = saved_json(release, "local-time")["run_id"]
     assert cluster.cli("rerun", run_id, "--force", "--despite-evidence", "the only worker is new").returncode == 0

@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
-from fencepost.worker.protocol.targets import Target, extensions_of
+from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, Target, extensions_of
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, VERSIONS, checksums, freeze, run_recorder
 from tests.upgrades.log_recorder import LogRecorder
@@ -284,7 +284,8 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
         assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
         extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on")
         extensions += ("task.unset", "task.defaults", "task.base64_args")
-        assert extensions_of(target) == {name for name in extensions if name.partition(".")[2] in text}
+        used = {name for name in extensions if name.partition(".")[2] in text}
+        assert extensions_of(target) == {IDEMPOTENT_EXTENSION, *used}
 
 
 FROZEN_FOLDERS = [str(path.relative_to(HERE)) for path in (*RELEASES.iterdir(), *VERSIONS.iterdir())]

@@ -21,7 +21,7 @@ from fencepost.tls.system_trust import system_context
 from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.owner_finder import OwnerFinder
-from fencepost.worker.admission.poll_replies import is_from_old_owner, read_answers, read_poll_reply
+from fencepost.worker.admission.poll_replies import read_answers, read_poll_reply
 from fencepost.worker.engine.http.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
     COPY_HEADER,
@@ -125,7 +125,6 @@ class HttpAdmission:
         known = urls if isinstance(urls, UrlOrder) else UrlOrder(url.rstrip("/") for url in urls)
         self._finder = OwnerFinder(known, self._ask_owner)
         self._token = token
-        self._is_owner_too_old = False
         self._connect_timeout = ConnectTimeout()
         self._session: aiohttp.ClientSession | None = None
         self._unpooled_session: aiohttp.ClientSession | None = None
@@ -163,17 +162,12 @@ class HttpAdmission:
     async def poll(self, message: Poll) -> PollReply:
         """Long-poll the owner for claims and instructions; raise RequestFailed on failure."""
         message = replace(message, resources=self._resources())
-        if self._is_owner_too_old:  # leave its claims to the workers that will start them
-            message = replace(message, slots=0, reserve=0)
 
         async def poll_at(url: str) -> PollReply:
             # Until an address has named its owner, holding the poll would look the same as hanging.
             sent = message if self._finder.knows_owner_at(url) else replace(message, wait_s=0.0)
             response = await self._post(url, "/v1/poll", msgspec.json.encode(sent), message.wait_s + _REPLY_S)
             reply = _decode(url, response, read_poll_reply)
-            self._is_owner_too_old = is_from_old_owner(response.body)
-            if self._is_owner_too_old:
-                raise Rejected(f"{url}: the voters run a release before 0.8.0, so no work starts here; upgrade them")
             self._finder.record_poll_reply(url, reply, is_forwarded=_RELAYED_HEADER in response.headers)
             return reply
 

@@ -18,13 +18,6 @@ _ITEMS: Final[Mapping[str, type]] = {
 }
 
 
-class _ReleaseMarker(msgspec.Struct):
-    """A field that every poll reply has since 0.8.0. The replies of later releases cannot be told apart."""
-
-    allows_pacing: bool | None = None
-
-
-_marker_decoder: Final = msgspec.json.Decoder(_ReleaseMarker)
 _reply_decoder: Final = msgspec.json.Decoder(PollReply)
 _answers_decoder: Final = msgspec.json.Decoder(Answers)
 _log = get_logger("worker.polling")
@@ -44,11 +37,6 @@ def read_poll_reply(raw: bytes) -> PollReply:
         fields = msgspec.json.decode(raw, type=dict[str, Any])
         items = {name: list(_readable_items(fields.get(name), item_type)) for name, item_type in _ITEMS.items()}
         return msgspec.convert({**fields, **items}, PollReply)
-
-
-def is_from_old_owner(raw: bytes) -> bool:
-    """Return whether a valid poll reply is from a release that would ignore a task's `idempotent=False`."""
-    return _marker_decoder.decode(raw).allows_pacing is None
 
 
 def read_answers(raw: bytes) -> Answers:

@@ -21,7 +21,7 @@ def shifted_local_time(claim: Claim) -> datetime | None:
     shifted = datetime.fromisoformat(claim.shifted_to)
     if claim.shifted_offset_s is not UNSET:
         return shifted.astimezone(timezone(timedelta(seconds=claim.shifted_offset_s)))
-    # A voter of release 0.11.0 sends no offset. A move keeps the time of day, except around a DST gap, so a difference
+    # The owner may no longer know the zone. A move keeps the time of day, except around a DST gap, so a difference
     # from whole days is a change of the clocks between the two dates.
     elapsed = shifted - datetime.fromisoformat(claim.scheduled_for)
     whole_days = timedelta(days=round(elapsed / timedelta(days=1)))

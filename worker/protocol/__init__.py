@@ -443,7 +443,7 @@ class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
         interrupted: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
         in_flight: as in `ConfirmStopped`.
         stop_cause: as in `Finish`, or `hook` if a task's hook raised after its success, or `background` if its
-            background processes were killed. From cluster version 12, `background` prevents a retry.
+            background processes were killed. `background` prevents a retry.
         never_launched: as in `CannotTell`.
     """
 

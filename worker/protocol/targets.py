@@ -182,7 +182,7 @@ class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 IDEMPOTENT_EXTENSION: Final = "run.idempotent"
-"""Listed by every worker since 0.8.0. One that lacks it cannot honor `idempotent = false`, and gets no work."""
+"""Every run requires it, because an edit to `idempotent = false` can follow the launch."""
 
 _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     form.__struct_config__.tag: tuple(field.name for field in fields(form) if field.default is UNSET)
@@ -197,6 +197,7 @@ def supported_extensions() -> frozenset[str]:
 
 
 def extensions_of(target: Target) -> frozenset[str]:
-    """Return the optional fields added after 0.1.0 that a target sets and its worker must support."""
+    """Return what a target's worker must support: the optional fields that it sets, and `IDEMPOTENT_EXTENSION`."""
     kind = cast("str", target.__struct_config__.tag)
-    return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
+    used = (f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
+    return frozenset({*used, IDEMPOTENT_EXTENSION})

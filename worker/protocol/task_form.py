@@ -45,8 +45,7 @@ class ValueType(Struct, frozen=True, omit_defaults=True):
         positions: the types of a tuple's elements.
         items: the type of all other elements or values.
         undeclared: what happens to an object's other keys.
-        is_closed: the worker refuses a call that sets such a key, as it does one with an unknown argument. Workers before
-            0.12.0 never send this.
+        is_closed: the worker refuses a call that sets such a key, as it does one with an unknown argument.
     """
 
     shapes: Shapes | None = None

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
 
 from fencepost.cli.output import Bad, Part, Warn
 from fencepost.cli.recover import summary
@@ -17,10 +16,6 @@ from fencepost.client.records import is_of_job
 from fencepost.client.review import as_sentence
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.manual import cite
-from fencepost.models.status.cluster import StatusForm
-
-_LISTS_DECISIONS_SINCE: Final = 12
-"""The highest cluster version that such an owner supports. The cluster may be held below it."""
 
 
 def recover(session: Session) -> Exit:
@@ -61,17 +56,6 @@ def _check_scope(session: Session) -> None:
         raise Failure(f"no namespace named {namespace} has any runs; for all work, run `fencepost recover`")
 
 
-def _check_owner(status: StatusForm) -> None:
-    """Raise Failure before the first question if the owner cannot list what awaits a decision."""
-    version = next((each.version for each in status.voters if each.name == status.owner), None)
-    if version and version < _LISTS_DECISIONS_SINCE:
-        raise Failure(
-            f"the owner {status.owner} runs a release before 0.12.0, so it cannot list what awaits a decision;"
-            " upgrade it, or run `fencepost recover` of its release."
-            " `fencepost unknown` and `fencepost runs --outstanding` work with either"
-        )
-
-
 def _introduce(session: Session) -> Iterator[Part]:
     yield "Nothing changes until you answer. Enter leaves a question for later, and Ctrl-C is safe at any time."
     if session.recovery is not None:
@@ -79,7 +63,6 @@ def _introduce(session: Session) -> Iterator[Part]:
     if (namespaces := session.own.caller.namespaces) is not None:
         yield f"Your credential shows only these namespaces: {', '.join(namespaces)}."
     status = session.read(api.status())
-    _check_owner(status)
     if status.rollback is not None:
         raise Failure(
             "the voters' data was rolled back, so their records do not show what has run;"

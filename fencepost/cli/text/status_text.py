@@ -77,8 +77,6 @@ def headline(view: StatusForm) -> list[Part]:
     verdict: Part = Good("No action needed.")
     if any(kind.is_failed_work for kind, _ in lines):
         verdict = Warn("Some jobs did not succeed, but too few for an alert.")
-    elif view.killed_processes:
-        verdict = Warn("Some required work succeeded, but may be incomplete.")
     elif view.retrying:
         verdict = Warn("Some work is being retried after an error.")
     return [summary, listed] if problems else [summary, verdict, listed]

@@ -125,7 +125,7 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
         worker: for `unknown`, the worker of `latest`, unless that was released.
         is_under_review: a person attested `latest` a short while ago, so it does not page yet.
         is_by_default: they are one-off jobs that are required only by default.
-        since: when the oldest outstanding work of its schedule or task was due; null from a voter before 0.12.0.
+        since: when the oldest outstanding work of its schedule or task was due.
     """
 
     namespace: str

@@ -15,7 +15,6 @@ from fencepost.models.status.conditions import (
     FailingTaskForm,
     FailingWorkerForm,
     ForgottenIdsForm,
-    KilledProcessesForm,
     LeftoverWorkForm,
     PastTimeoutForm,
     PausedForm,
@@ -383,7 +382,6 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
         retrying: work that is being retried after an error; many schedules are truncated.
-        killed_processes: required commands whose background processes were killed.
         restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
@@ -447,7 +445,6 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     retrying: list[RetryingForm] = []
-    killed_processes: list[KilledProcessesForm] = []
     failing_workers: list[FailingWorkerForm] = []
     outstanding: list[OutstandingForm] = []
     outstanding_counts: dict[str, int] = {}

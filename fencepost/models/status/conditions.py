@@ -128,19 +128,6 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     rerun_withdrawn: bool = False
 
 
-class KilledProcessesForm(Struct, frozen=True, kw_only=True):
-    """A required schedule's latest finished run, whose command exited with 0 before its background processes.
-
-    Attributes:
-        count: the processes that were killed.
-    """
-
-    namespace: str
-    schedule: str
-    run_id: str
-    count: int
-
-
 class RetryingForm(Struct, frozen=True, kw_only=True):
     """The one-off jobs of a task, or the runs of a schedule, that await or make a retry after an error.
 

@@ -137,12 +137,9 @@ def _render_job(job: Job, names: _Names, secrets: SecretVariables, now_ms: int, 
     if source.after and not after:
         review.block(f"this job runs after {source.after}, which is missing or commented out")
         after = _valid_name(source.after)
-    name, former_name = names.assign(job)
+    name = names.assign(job)
     schedule = msgspec.structs.replace(source, name=name, after=after, shadow=defaults.shadow, pool=defaults.pool)
     schedule = secrets.convert(schedule, review)
-    if former_name != name:
-        review.note("renamed_from continues the schedule that an import before 0.8.0 may have created")
-        schedule = msgspec.structs.replace(schedule, renamed_from=former_name)
     awaits_timing = review.blockers and schedule.cron == PLACEHOLDER
     if not awaits_timing and (error := _validation_error(schedule, now_ms)):
         review.block(error)
@@ -212,17 +209,14 @@ class _Names:
         self._assigned = Counter[tuple[str, str]]()
         self.active: dict[tuple[str, str], str] = {}
 
-    def assign(self, job: Job) -> tuple[str, str]:
+    def assign(self, job: Job) -> str:
         """Reserve a name unique in the job's namespace, noting a hash or number suffix in its review.
 
         A job with placeholder timing gets the suffix `-draft` if a job with real timing has the same name.
-
-        Returns:
-            The name, and the one that releases before 0.8.0 gave the job. Only names with a hash differ: any edit of
-            the command changes both, whereas a plain name must survive it, or the job would get a second schedule.
+        Only a name with a hash describes the command. A plain name must survive any edit of the command, or the job
+        would get a second schedule.
         """
         namespace, base = job.schedule.namespace, _valid_name(job.schedule.name)
-        described = None
         if job.schedule.cron == PLACEHOLDER and self._uses[namespace, base]:
             base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS]}-draft"  # an @reboot twin must not rename the active job
         elif self._uses[namespace, base] > 1:
@@ -231,12 +225,8 @@ class _Names:
             )
             job.review.note(f"the name includes a hash of the {hashed} because several jobs are named {base}")
             digest = sha256("\0".join(job.identity or default).encode()).hexdigest()
-            described = _with_digest(_valid_name(job.descriptive_name or base), digest)
-            base = _with_digest(base, digest)
-        former_name = self._reserve(job, base)
-        if described is None or described == base:
-            return former_name, former_name
-        return self._reserve(job, described), former_name
+            base = _with_digest(_valid_name(job.descriptive_name or base), digest)
+        return self._reserve(job, base)
 
     def _reserve(self, job: Job, base: str) -> str:
         """Reserve and return `base`, with a number if it is taken."""

@@ -198,10 +198,6 @@ class Feature(Enum):
     """The marked rerun of a manual run is refused if an occurrence that may be the same work has succeeded since."""
     UNRETRIED_LEFTOVERS = 12
     """An attempt that was interrupted because its background processes were killed is not retried, even if idempotent."""
-    BACKFILL_REPEATS = 12
-    """A backfill omits the occurrence that a retiming added to a period, if it also runs that period's earlier one."""
-    PARTLY_PAUSED = 12
-    """A pause under `shift` remembers the definition at its start, and its end can skip an occurrence as `partly_paused`."""
     NOT_IDEMPOTENT_BY_DEFAULT = 12
     """Work that does not declare `idempotent` is interrupted when it is cut off, and a retiming does not repeat it."""
     NAMED_PERIODS = 12
@@ -212,24 +208,14 @@ class Feature(Enum):
     A skip that waits for a failed holder is settled by that run's success, also with a corrected definition.
     A restore skips a waiting run if another has launched for its period, because no later success would settle it.
     """
-    ONCE_DECIDES_RETIMED = 12
-    """Under `once`, a time that a retiming left out or skipped needs no forced backfill, unless its period is held."""
     ONCE_ACROSS_EDITS = 12
     """Under `once`, edits and restores neither hide an occurrence or its dependants, nor free a period that may be paid."""
     AWAITED_UPSTREAMS = 12
     """Retention does not pass a time for which a dependant's upstream is unfinished or has yet to be planned."""
     SETTLED_REPEATS = 12
     """A period that an edit repeats or leaves out is outstanding, unless another occurrence accounts for it."""
-    EXPIRING_REVIEWS = 12
-    """An apply is refused if an occurrence has fallen due since its review, and it would now repeat that work."""
-    OWNED_DEFINITIONS = 12
-    """A definition without a set belongs to its file or module, and records which others were applied with it."""
     USED_JOB_IDS = 12
     """The ID of a removed job that launched is remembered for 400 days, and submitting it again is refused."""
-    PARTLY_DONE = 12
-    """A person can record that a finished run is partly done."""
-    REQUIRED_BY_DEFAULT = 12
-    """One-off jobs, and schedules that are due at most once a day, are required unless they declare `required = false`."""
     STRICT_FAILURE = 12
     """A run whose retry or rerun is called off is Quiesced instead of Failed if an earlier attempt was attested."""
     RELEASED_RESOLUTIONS = 12

@@ -5,34 +5,14 @@ from typing import Final
 
 from msgspec import UNSET, Struct
 
-from fencepost.models.shift import PARTLY_PAUSED
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, ResolvePeriod
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Origin, Pruning, Review, Trigger
-from fencepost.runner.schedule_spec import Missed, Moves, Omission, ScheduleSpec, ServedPeriod
+from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol.targets import TaskTarget
 
-SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
-    (Backfill, "repeats"): Feature.BACKFILL_REPEATS,
-    (Moves, "pause_start"): Feature.PARTLY_PAUSED,
-    (ServedPeriod, "guards_undeclared"): Feature.NOT_IDEMPOTENT_BY_DEFAULT,
-    NotePartlyDone: Feature.PARTLY_DONE,
-    ResolvePeriod: Feature.NAMED_PERIODS,
-    (Trigger, "occurrence"): Feature.NAMED_PERIODS,
-    (Backfill, "once_decides"): Feature.ONCE_DECIDES_RETIMED,
-    (ServedPeriod, "dates"): Feature.SETTLED_REPEATS,
-    (ServedPeriod, "holders"): Feature.SETTLED_REPEATS,
-    (Omission, "has_no_skip"): Feature.SETTLED_REPEATS,
-    (Review, "withdrawals"): Feature.SETTLED_REPEATS,
-    (Review, "until_ms"): Feature.EXPIRING_REVIEWS,
-    (Origin, "ownership"): Feature.OWNED_DEFINITIONS,
-    (Pruning, "sources"): Feature.OWNED_DEFINITIONS,
-    (ScheduleSpec, "required_by_default"): Feature.REQUIRED_BY_DEFAULT,
-    (Apply, "required_defaults"): Feature.REQUIRED_BY_DEFAULT,
-}
+SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {}
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
-REASONS_SINCE: Final[Mapping[str, Feature]] = {PARTLY_PAUSED: Feature.PARTLY_PAUSED}
+REASONS_SINCE: Final[Mapping[str, Feature]] = {}
 """Likewise for the reasons that a plan can give for a skip."""
 
 

@@ -32,7 +32,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT, NOT_STARTED, REFUSED
@@ -63,9 +62,9 @@ class RepeatPolicy(Struct, frozen=True, gc=False):
     retried_codes: frozenset[int] | None = None
 
 
-def is_not_idempotent(spec: ScheduleSpec, version: int) -> bool:
+def is_not_idempotent(spec: ScheduleSpec) -> bool:
     """Return whether a repeat of a definition's work counts as harmful, by its declaration or by default."""
-    return spec.idempotent is False or (spec.is_undeclared and Feature.NOT_IDEMPOTENT_BY_DEFAULT.is_in(version))
+    return spec.idempotent is False or spec.is_undeclared
 
 
 def may_repeat(policy: RepeatPolicy, stopped: Attempt, current: Iterable[Attempt]) -> bool:

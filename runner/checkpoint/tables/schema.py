@@ -358,8 +358,6 @@ RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
 """SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
 LOST_ATTEMPT: Final = "(state = 'Quiesced' OR state = 'Unknown')"
-KILLED_PROCESSES: Final = "killed_processes > 0 AND kind = 'command' AND attempts.state = 'Succeeded'"
-"""SQL: the attempt is of a command that succeeded, but whose background processes were killed."""
 UNSUCCESSFUL: Final = "ended_ms IS NOT NULL AND state != 'Succeeded'"
 RETRYING: Final = "last_error_ms IS NOT NULL AND (state = 'Pending' OR state = 'Active')"
 """SQL: the run awaits or makes a retry after an error."""
@@ -568,7 +566,6 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_in_pool ON attempts (authority, exempt, ended_ms, released) WHERE {HOLDING}",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     f"CREATE INDEX attempts_lost ON attempts (IFNULL(ended_ms, claimed_ms)) WHERE {LOST_ATTEMPT}",
-    f"CREATE INDEX attempts_that_killed ON attempts (run_id, n) WHERE {KILLED_PROCESSES}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     "CREATE INDEX queued_events_in_order ON queued_events (schedule_id, priority, turn, count)",

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.tables import schema
 RETIRED_INDEXES: Final = (
     "attempts_exempt",
     "attempts_holding",
+    "attempts_that_killed",
     "payments_of_set",
     "runs_abandoned",
     "runs_beside",

@@ -45,16 +45,6 @@ def complete[T](db: sqlite3.Connection, search: Sliced[T]) -> T:
     return result[0]
 
 
-def fastest[T](first: Sliced[T], second: Sliced[T]) -> Sliced[T]:
-    """Alternate between two searches for the same result, until one finishes. Which has fewer rows need not be known."""
-    result = advance(first, None) or advance(second, None)
-    while not isinstance(result, tuple):
-        db = yield
-        result = advance(first, db)
-        first, second = second, first
-    return result[0]
-
-
 def batches[T](items: Iterable[T], size: int = SLICE_ROWS) -> Iterator[list[T]]:
     rest = iter(items)
     while batch := list(islice(rest, size)):

@@ -27,7 +27,6 @@ from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.models.queries import ApplyQuery
 from fencepost.models.status.consoles import ConsoleForm
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -446,7 +445,7 @@ class Management:
 
     def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
         """Return a submission with the default of `required` and its namespace's quota."""
-        if op.spec.required is UNSET and Feature.REQUIRED_BY_DEFAULT.is_in(self.node.cluster_version):
+        if op.spec.required is UNSET:
             op = structs.replace(op, spec=structs.replace(op.spec, required_by_default=True))
         return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op
 

@@ -12,16 +12,14 @@ from fencepost.models.common import Source
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Ownership
-from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.deployment.context import ApplyRequest
 from fencepost.runner.schedule_spec import AppliedBy
 
 _NOBODY: Final = AppliedBy("client", None)
 _NOTHING_TO_PRUNE: Final = (
-    "--prune deletes only what belongs to the apply's own set, file or module. Standard input, a pipe and a client"
-    " before 0.12.0 name no file or module; add --set NAME, or apply the file itself with a current client."
+    "--prune deletes only what belongs to the apply's own set, file or module. Standard input, a pipe and a request"
+    " without `sources` name no file or module; add --set NAME, or apply the file itself."
 )
 
 
@@ -43,25 +41,23 @@ def used_namespaces(options: ApplyQuery, body: ApplyBody) -> dict[Source, tuple[
     return namespaces
 
 
-def own_sources(request: ApplyRequest, commit: Commit) -> list[AppliedBy]:
+def own_sources(request: ApplyRequest) -> list[AppliedBy]:
     """Return the sources that an apply declares in full. An edit by name has none."""
     options, body = request.options, request.body
     if options.set is not None:
         return [AppliedBy(kind, options.set) for kind in sorted(used_namespaces(options, body))]
-    if not commit.has(Feature.OWNED_DEFINITIONS):
-        return []
     return sorted({AppliedBy.implicit(each.kind, each.name) for each in body.sources or ()})
 
 
-def with_ownership(request: ApplyRequest, op: Apply, commit: Commit) -> Apply:
-    """Add the source of each definition, and limit any pruning to the apply's own, if the cluster version allows.
+def with_ownership(request: ApplyRequest, op: Apply) -> Apply:
+    """Add the source of each definition, and limit any pruning to the apply's own.
 
     Raises:
         Problem: 400 if an edit by name is to prune.
     """
-    if not op.origin or op.origin.ownership or not commit.has(Feature.OWNED_DEFINITIONS):
+    if not op.origin or op.origin.ownership:
         return op
-    own = own_sources(request, commit)
+    own = own_sources(request)
     # The namespaces tell apart two teams whose files have the same name.
     namespaces = sorted({spec.namespace for spec in op.schedules})
     applied_with = hashlib.sha256(msgspec.json.encode([own, namespaces])).hexdigest()[:16]

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE, STRICT
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, Served, Withdrawal
 from fencepost.runner.management.advice.outstanding.stopped_work import MAX_NOTES
@@ -95,8 +94,7 @@ class Report:
         review = Review(self.revision, self.context.request.options.strict, recorded, tuple(self.served) or UNSET)
         review = replace(review, omitted=tuple(self.omitted) or UNSET, more_frequent=tuple(self.more_frequent) or UNSET)
         review = replace(review, withdrawals=tuple(self.withdrawals) or UNSET)
-        if self.context.commit.has(Feature.EXPIRING_REVIEWS):
-            review = replace(review, until_ms=self._refused_from_ms() or UNSET)
+        review = replace(review, until_ms=self._refused_from_ms() or UNSET)
         return replace(self.context.op, review=review)
 
     def _refused_from_ms(self) -> int | None:

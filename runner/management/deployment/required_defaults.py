@@ -24,12 +24,6 @@ _NEW_DEFAULT: Final = {
 }
 
 
-def without_opt_outs(op: Apply) -> Apply:
-    """Return an apply for cluster version 11, where work that omits `required` is not required."""
-    specs = (replace(spec, required=UNSET) if spec.required is False else spec for spec in op.schedules)
-    return replace(op, schedules=tuple(specs))
-
-
 def with_required_defaults(db: sqlite3.Connection, op: Apply, plan: Deployment) -> Apply:
     """Set `required_by_default` in each definition, and `Apply.required_defaults` for the stored schedules."""
     new_names = plan.new_names

@@ -17,7 +17,6 @@ from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
 from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup, first_schedules
@@ -66,7 +65,7 @@ from fencepost.runner.management.deployment.large_pruning import begin_search
 from fencepost.runner.management.deployment.ownership import with_ownership
 from fencepost.runner.management.deployment.proved_renames import with_proved_renames
 from fencepost.runner.management.deployment.report import Report
-from fencepost.runner.management.deployment.required_defaults import with_required_defaults, without_opt_outs
+from fencepost.runner.management.deployment.required_defaults import with_required_defaults
 from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.schedule_spec import ScheduleSpec
 
@@ -139,7 +138,7 @@ def review_apply(request: ApplyRequest, op: Apply, read_state: ReadState) -> Sli
         Problem: the first finding that is a refusal, unless `force` could lift it.
     """
     if op.pruning and not request.is_retry:
-        op = yield from _with_suspects(request, op, read_state)
+        op = yield from _with_suspects(request, op)
     db = yield pause_before_check(request, op)
     report = _check_whole_apply(request, op, read_state(db))
     if isinstance(report, OpResult):
@@ -184,10 +183,10 @@ def _select[T](checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
     return [function for function in functions if function is not None]
 
 
-def _with_suspects(request: ApplyRequest, op: Apply, read_state: ReadState) -> Sliced[Apply]:
+def _with_suspects(request: ApplyRequest, op: Apply) -> Sliced[Apply]:
     """Set `Pruning.suspects`, if the apply prunes among very many schedules."""
     db = yield
-    search = begin_search(db, with_ownership(request, op, read_state(db).commit))
+    search = begin_search(db, with_ownership(request, op))
     if search is None:
         return op
     while not search.scan.is_done:
@@ -233,19 +232,15 @@ def _read_summaries(group: SourceGroup, after: str) -> Sliced[list[Summary]]:
 def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult:
     """Match the definitions with the stored schedules, or return the refusal of a rename or a deletion."""
     commit = state.commit
-    has_defaults = commit.has(Feature.REQUIRED_BY_DEFAULT)
-    if not has_defaults:
-        op = without_opt_outs(op)
     if request.is_retry:
         rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
         return Context(request, op, Deployment(rows), state)
-    op = with_ownership(request, op, commit)
+    op = with_ownership(request, op)
     op = with_proved_renames(commit, op)
     plan = match_rows(commit, op)
     if isinstance(plan, OpResult):
         return plan
-    if has_defaults:
-        op = with_required_defaults(commit.tables, op, plan)
+    op = with_required_defaults(commit.tables, op, plan)
     removed = (row.spec.full_name for row in plan.removed)
     affected = (*plan.new_names, *removed, *upstreams.upstreams_to_plan(commit, op, plan))
     op = replace(op, affected=affected or UNSET, successors=_successors(op, plan) or UNSET)
@@ -316,8 +311,7 @@ def _check_once_edits(report: Report, read_state: ReadState) -> Sliced[None]:
                 edit = dataclasses.replace(edit, replaced=())
             own = list(once_repeats.silence_done_periods(edit, own))
             own = [once_repeats.review_freed_gap(edit, each) for each in own]
-            if context.commit.has(Feature.ONCE_DECIDES_RETIMED):
-                own = [once_repeats.review_free_period(edit, each) for each in own]
+            own = [once_repeats.review_free_period(edit, each) for each in own]
             own += once_repeats.check_freed_period(edit, tuple(own))
             own += once_repeats.note_done_period(edit, tuple(own))
             own += once_repeats.check_inherited_period(edit, tuple(own))

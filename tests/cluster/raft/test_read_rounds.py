@@ -4,25 +4,22 @@ import math
 
 import pytest
 
-from fencepost.cluster.entry import NO_OP, encode_version_raise
+from fencepost.cluster.entry import NO_OP
 from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason
 from fencepost.cluster.messages import Alive, Append, Conflict, Full, Matched, Vote, WouldVote
 from fencepost.cluster.raft import read_rounds
-from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
 from tests.support.raft import ReplicaHarness
-from tests.support.state_machine import AppendMachine, appended
+from tests.support.state_machine import appended
 
 
 class Cluster(ReplicaHarness):
     """node1, which has followed node2 in term 1 and applied a version increase."""
 
-    def __init__(self, home, voters=3, version=READ_ROUNDS_VERSION):
-        machine = AppendMachine()
-        machine.version = version
-        super().__init__(home, voters=voters, machine=machine)
+    def __init__(self, home, voters=3):
+        super().__init__(home, voters=voters)
         for rank in range(2, voters + 1):
             self.link(f"node{rank}")
-        self.receive("node2", 1, Append(2, 1, 0, ((1, encode_version_raise(version)),)))
+        self.receive("node2", 1, Append(2, 1, 0, ((1, NO_OP),)))
         self.catch_up()
 
     @property
@@ -232,12 +229,3 @@ def test_unconfirmed_rounds_are_bounded(leader, monkeypatch):
     leader.acknowledge("node2", 2)
     assert all(map(is_confirmed, reads))
     assert leader.read() == []
-
-
-def test_below_its_cluster_version_a_read_commits_a_barrier(tmp_path):
-    leader = Cluster(tmp_path, version=READ_ROUNDS_VERSION - 1).lead()
-    last_index = leader.log.last_index
-    read = leader.read()
-    assert [each.command for each in leader.log.entries_after(last_index, 9)] == [NO_OP]
-    leader.acknowledge("node2", 0)
-    assert is_confirmed(read)

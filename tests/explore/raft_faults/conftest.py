@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.raft import replica
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.raft_faults.world import World
 from tests.support.memory_disk import MEMORY_DISK
@@ -23,12 +22,6 @@ def _watched() -> Iterator[None]:
     """Record file operations in every test."""
     with files_watched():
         yield
-
-
-@pytest.fixture(autouse=True)
-def _read_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Confirm reads as a current cluster does, although the simulated state machine has version 1."""
-    monkeypatch.setattr(replica, "READ_ROUNDS_VERSION", 1)
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from unittest.mock import patch
 import structlog
 
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.raft import progress, replica
+from fencepost.cluster.raft import progress
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
@@ -338,9 +338,7 @@ class _Restart:
 def run_seed(seed: int) -> tuple[list[str], World]:
     """Run one seed and return its violations and final state."""
     small = patch.multiple(progress, MAX_BATCH_BYTES=300, MAX_WINDOW_BYTES=1200)  # many batches from few entries
-    # In a third of the seeds, reads commit barriers until every voter has been upgraded.
-    read_rounds = patch.object(replica, "READ_ROUNDS_VERSION", 2 if seed % 3 == 2 else 1)
-    with small, read_rounds, files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
+    with small, files_watched(), tempfile.TemporaryDirectory(dir=MEMORY_DISK) as home:
         size, extra_ticks = VOTERS[seed % len(VOTERS)], seed // len(VOTERS) % 2 == 1
         world = World(Path(home), seed, size, TIGHT, extra_ticks=extra_ticks, restored=seed % 7 == 3)
         _run_faults_and_heal(world, mostly_stalls=seed % 5 == 4)

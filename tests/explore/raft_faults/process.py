@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.messages import Append, decode_frame, encode_frame
-from fencepost.cluster.raft import replica
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
@@ -190,8 +189,6 @@ class Process:
     def received(self, link: End, frame: bytes) -> None:
         if self.name in self._world.without_busy_window:
             frame = _without(frame, "busy_ms")
-        if self.machine.version < replica.READ_ROUNDS_VERSION:
-            frame = _without(frame, "read_round")
         self.replica.received(link, frame)
 
     def disconnected(self, link: End) -> None:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from fencepost.cluster.errors import Applied, NotApplied
-from fencepost.cluster.raft import progress, replica
+from fencepost.cluster.errors import NotApplied
+from fencepost.cluster.raft import progress
 from fencepost.cluster.raft.integrity import COMPARE_SOON_S
 from tests.explore.raft_faults.recording import FileSynced, LogWritten, StateWritten
 from tests.explore.raft_faults.world import cluster, heal, others
@@ -91,24 +91,3 @@ def test_a_new_leader_reads_what_its_predecessor_acknowledged(tmp_path, monkeypa
     assert world.run_until(lambda: read.result is not None, 1.0)
     assert read.result == ops
     heal(world)
-
-
-def test_a_read_commits_a_barrier_until_every_voter_names_its_round(tmp_path, monkeypatch):
-    monkeypatch.setattr(replica, "READ_ROUNDS_VERSION", 2)
-    world, _ = cluster(tmp_path)
-
-    def entries_of_a_read():
-        heal(world)
-        world.run(SETTLE_S)
-        leader = world.leader()
-        before = leader.log.last_index
-        read = world.reads.begin(leader)
-        assert world.run_until(lambda: read.outcomes, 1.0)
-        assert isinstance(read.outcomes[0], Applied)
-        return leader.log.last_index - before
-
-    for name in world.names:
-        assert entries_of_a_read() == 1
-        world.kill(name)
-        world.versions[name] = 2
-    assert entries_of_a_read() == 0

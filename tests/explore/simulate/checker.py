@@ -44,7 +44,6 @@ class Checker:
     """Receives the simulation's events, passes them to the specialized checkers and collects `violations`."""
 
     def __init__(self, world: World) -> None:
-        self.version = 0  # of the latest command
         self._world = world
         self.violations: list[str] = []
         self.digests: dict[int, bytes] = {}
@@ -242,7 +241,7 @@ class Checker:
 
     def _check_command(self, voter: Voter, command: dict[str, Any], result: dict[str, Any]) -> None:
         """Check a command's compare-and-set verdict, and pass its changed rows and results to the other checkers."""
-        head, self.version = self.rows.head, command["version"]
+        head = self.rows.head
         fits = (command["expect_epoch"], command["expect_revision"]) == (head["epoch"], head["revision"])
         self.expect(fits == (result["verdict"] == "applied"), f"{result['verdict']}: {command} on {head}")
         before = dict(head)

@@ -3,7 +3,6 @@
 from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine.outcome_table import StopCause
-from tests.explore.simulate.bank.accounts import DEFAULT_SINCE
 
 if TYPE_CHECKING:
     from tests.explore.simulate.rows import Rows
@@ -84,7 +83,7 @@ class AttemptRules:
             run["idempotent"],
             self._rows.schedules[run["schedule_id"]]["spec"].get("idempotent"),
         }
-        is_default = run["idempotent"] is None and self._rows._world.checker.version >= DEFAULT_SINCE
+        is_default = run["idempotent"] is None
         self._expect(is_under_false or is_default, f"{key} is Quiesced after a failure, and its run may be repeated")
 
     def _expect(self, condition: object, message: str) -> None:

@@ -54,11 +54,9 @@ def test_a_second_payment_is_a_violation_if_either_launch_was_under_false(settin
     assert [each.partition(":")[0] for each in violations] == ["invariant 32"] * is_violation
 
 
-@pytest.mark.parametrize(
-    ("version", "ending", "is_violation"), [(12, "stopped", True), (12, "failed", False), (11, "stopped", False)]
-)
-def test_work_that_declares_nothing_may_pay_again_only_after_its_own_failure(version, ending, is_violation):
-    bank = Bank((violations := []).append, version=lambda: version)
+@pytest.mark.parametrize(("ending", "is_violation"), [("stopped", True), ("failed", False)])
+def test_work_that_declares_nothing_may_pay_again_only_after_its_own_failure(ending, is_violation):
+    bank = Bank((violations := []).append)
     bank.stopped(pay(bank, None), ending)
     pay(bank, None)
     assert [each.partition(":")[0] for each in violations] == ["invariant 32"] * is_violation

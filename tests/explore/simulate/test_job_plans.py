@@ -171,27 +171,14 @@ def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, vi
     assert f"invariant 21: {violation}" in run_with_old_rules(saved_plan(name), 2).violations
 
 
-@pytest.mark.parametrize(
-    ("name", "value", "behaviour", "violation"),
-    [
-        (
-            "tracked_work.tracking.Tracker.possibly_completed",
-            lambda _: "",
-            "hands off",
-            "completed work was repeated without",
-        ),
-        ("python_tasks.tasks.STOP_DEADLINE_S", 10**7, "hangs", "outlasts its timeout, but is Accepted"),
-    ],
-)
-def test_oracle_detects_the_false_timeouts_of_release_0_3_0(monkeypatch, name, value, behaviour, violation):
+def test_oracle_detects_a_task_that_outlasts_its_timeout(monkeypatch):
     (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
-    job = submit.args[1] | {"kind": "async", "script": [behaviour], "timeout_s": 12, "attempts": 3}
-    # From version 12, a cut-off is never retried, which would hide the first fault.
-    plan = Plan(0, "jobs", version=11, actions=(Action(1, "submit", ("a", job, False)), Action(60, "attest", ())))
+    job = submit.args[1] | {"kind": "async", "script": ["hangs"], "timeout_s": 12, "attempts": 3}
+    plan = Plan(0, "jobs", actions=(Action(1, "submit", ("a", job, False)), Action(60, "attest", ())))
     with logs_silenced():
         assert run_plan(plan).violations == []
-        monkeypatch.setattr(f"fencepost.worker.engine.{name}", value)
-        assert violation in "\n".join(run_plan(plan).violations)
+        monkeypatch.setattr("fencepost.worker.engine.python_tasks.tasks.STOP_DEADLINE_S", 10**7)
+        assert "outlasts its timeout, but is Accepted" in "\n".join(run_plan(plan).violations)
 
 
 def test_oracle_detects_a_refusal_by_one_release_that_is_taken_as_final(monkeypatch):

@@ -28,7 +28,6 @@ from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
 from fencepost.cluster.membership.addresses import AddressBook
 from fencepost.cluster.node import Node
-from fencepost.cluster.raft.read_rounds import READ_ROUNDS_VERSION
 from fencepost.cluster.transport import websocket
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.process.system import SystemClock, log_to_stderr
@@ -43,7 +42,7 @@ FAULTS = ("", "read without barrier", "acknowledge before commit", "deny what is
 class Cells:
     """A replicated map of cells, with the semantics of the checker's model."""
 
-    version = READ_ROUNDS_VERSION
+    version = 1
     lowest_version = 1
 
     def create(self, db: sqlite3.Connection) -> None:

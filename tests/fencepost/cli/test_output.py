@@ -220,13 +220,13 @@ def test_status_on_a_replaced_host_that_returns_blames_no_other_voter():
 
 
 def test_status_says_that_an_upgrade_is_under_way_until_all_voters_run_the_new_program() -> None:
-    voters = [{"name": f"node{n}", "connected": True, "applied_index": 11, "version": 12} for n in (1, 2, 3)]
-    answer = STATUS | {"owner": "node1", "cluster_version": 11, "voters": [*voters[:2], voters[2] | {"version": None}]}
+    voters = [{"name": f"node{n}", "connected": True, "applied_index": 11, "version": 13} for n in (1, 2, 3)]
+    answer = STATUS | {"owner": "node1", "cluster_version": 12, "voters": [*voters[:2], voters[2] | {"version": None}]}
     answer |= {"node": "node1", "term": 4}
     for new in ({"term": 0}, {"voters": [voters[0] | {"suffrage": "not_accepted"}]}):
         assert "Upgrade in" not in plain(status_text.status(build(StatusForm, answer | new)))
     assert "Upgrade in progress; upgraded: node1, node2." in plain(status_text.status(build(StatusForm, answer)))
-    for finished in ({"cluster_version": 12}, {"voters": [each | {"version": 11} for each in voters]}):
+    for finished in ({"cluster_version": 13}, {"voters": [each | {"version": 12} for each in voters]}):
         assert "Upgrade in" not in plain(status_text.status(build(StatusForm, answer | finished)))
 
 

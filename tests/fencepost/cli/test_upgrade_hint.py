@@ -27,10 +27,3 @@ def test_only_an_unknown_route_parameter_or_field_gets_the_hint(tmp_path, capsys
     error = capsys.readouterr().err
     assert detail in error
     assert (HINT in error) == has_hint
-
-
-def test_a_voter_without_the_list_of_decisions_is_named_as_the_cause(tmp_path, capsys):
-    with ScriptedVoter(problem(404, "not_done", "This listener serves no such path.")) as voter:
-        assert main(["decisions", "--config", write_operator_config(tmp_path, voter.url)]) == 1
-    error = capsys.readouterr().err
-    assert ("before 0.12.0" in error, "no such path" in error) == (True, False)

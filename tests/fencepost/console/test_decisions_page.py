@@ -33,7 +33,7 @@ async def test_the_overview_leads_to_every_item_across_pages(monkeypatch):
 
 
 class WithoutRoute:
-    """A voter that answers as 0.11.0 does."""
+    """A voter that cannot list the decisions."""
 
     def __init__(self, handler):
         self.handler = handler
@@ -51,7 +51,7 @@ async def test_with_an_owner_that_lacks_the_route_only_its_parts_say_so():
         assert section(overview, "verdict").startswith("No known problem")
         assert "ops/" in section(overview, "next")
         for text in (section(overview, "undecided"), await site.get("decisions"), await site.get("review")):
-            assert ("before 0.12.0" in text, "no such path" in text) == (True, False)
+            assert "no such path" in text
             assert not re.search("Nothing (awaits|is left)", text)
         assert "runs?state=Quiesced" in await site.get("review")
 

@@ -276,8 +276,8 @@ def test_a_worker_with_another_workers_certificate_is_reported() -> None:
     )
 
 
-@pytest.mark.parametrize(("program", "is_refused"), [("0.1.0", True), ("0.10.0", True), ("0.11.0", False)])
-def test_a_voter_before_0_11_is_a_problem(program, is_refused):
+@pytest.mark.parametrize(("program", "is_refused"), [("0.1.0", True), ("0.11.0", True), ("0.12.0", False)])
+def test_a_voter_before_0_12_is_a_problem(program, is_refused):
     report = render_report(node({name: runs(name, program=program) for name in ALL}))
     assert ("does not work with: stop every process" in report) == is_refused
 

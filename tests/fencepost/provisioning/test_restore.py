@@ -116,16 +116,15 @@ def back_up_schedule(driver: CheckpointDriver, cluster: Path, backup: Path) -> N
         image.write(db, file, voter="node1", taken_ms=time.time_ns() // 1_000_000)
 
 
-@pytest.mark.parametrize("options", [[], ["--freeze"]])
 def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
-    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str], options: list[str]
+    cluster: Path, backup: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     now_ms = time.time_ns() // 1_000_000
     driver = CheckpointDriver(now_ms=now_ms)
     driver.acquire()
     submit(driver, delay_ms=86_400_000)
     back_up_schedule(driver, cluster, backup)
-    assert restore(backup, cluster, *options) == 0
+    assert restore(backup, cluster) == 0
     output = capsys.readouterr().out
     assert "scheduled one-off jobs: 1; they run even if they were cancelled or postponed after the backup" in output
     assert "the cluster is frozen" in output

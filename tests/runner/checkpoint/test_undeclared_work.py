@@ -4,6 +4,7 @@ import pytest
 from msgspec import UNSET
 
 from fencepost.runner.admission.operations import report_op
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import OnEvents, Retry
@@ -17,18 +18,18 @@ AFTER_STOP = {"reason": "raised", "failure_kind": "retry_requested", "retry_requ
 
 async def started_at(version, idempotent=None, kind="task", **settings):
     site = Payouts()
-    site.live.version = version
+    site.live.old_rules = version
     await site.define(payout(idempotent, kind, **settings))
     site.run_id = site.due(1)
     site.start()
     return site
 
 
-def worker_reports(site, version, **fields):
+def worker_reports(site, **fields):
     """Apply a failure as the owner passes it on."""
     attempt = {"run_id": site.run_id, "attempt": site.attempts[-1].n, "incarnation": "a", "ledger": "l1"}
     finish = Finish(succeeded=False, ended_ms=site.clock.now_ms, **attempt, **fields)
-    return site.live.commit(report_op("w1", finish, version))
+    return site.live.commit(report_op("w1", finish))
 
 
 async def bulk_rerun(site, **overrides):
@@ -49,7 +50,7 @@ async def test_a_cut_off_is_an_interruption_and_nothing_is_stored_as_false(kind,
 async def test_a_retry_that_waits_at_the_upgrade_runs_and_only_its_own_cut_off_is_final():
     site = await started_at(11)
     site.is_cut_off()
-    site.live.version = 12
+    site.live.old_rules = None
     assert (await site.define(payout(None)))["schedules"][0]["outcome"] == "unchanged"
     assert site.is_cut_off().again
     site.start()
@@ -70,36 +71,34 @@ def test_a_notification_that_is_cut_off_is_retried():
 
 @pytest.mark.parametrize("code", [137, 143])
 @pytest.mark.parametrize(
-    ("version", "idempotent", "listed", "expected"),
+    ("idempotent", "listed", "expected"),
     [
-        (12, None, None, INTERRUPTED),
-        (12, None, [75], INTERRUPTED),
-        (12, False, None, INTERRUPTED),
-        (12, True, [75], RETRIED),
-        (12, None, [137, 143], RETRIED),
-        (12, False, [137, 143], RETRIED),
-        (11, None, None, RETRIED),
-        (11, False, None, FAILED),
+        (None, None, INTERRUPTED),
+        (None, [75], INTERRUPTED),
+        (False, None, INTERRUPTED),
+        (True, [75], RETRIED),
+        (None, [137, 143], RETRIED),
+        (False, [137, 143], RETRIED),
     ],
 )
-async def test_the_exit_code_of_a_kill_is_a_cut_off_unless_it_is_listed(code, version, idempotent, listed, expected):
-    site = await started_at(version, idempotent, "command", retry={"attempts": 3, "on_exit_codes": listed})
-    worker_reports(site, version, reason="exit", exit_code=code)
+async def test_the_exit_code_of_a_kill_is_a_cut_off_unless_it_is_listed(code, idempotent, listed, expected):
+    site = await started_at(VERSION, idempotent, "command", retry={"attempts": 3, "on_exit_codes": listed})
+    worker_reports(site, reason="exit", exit_code=code)
     assert site.states == expected
-    assert worker_reports(site, version, reason="exit", exit_code=code).again
+    assert worker_reports(site, reason="exit", exit_code=code).again
 
 
 @pytest.mark.parametrize(("idempotent", "expected"), [(False, INTERRUPTED), (None, INTERRUPTED), (True, RETRIED)])
 async def test_raise_if_cancelled_on_a_worker_of_0_11_asks_for_nothing(idempotent, expected):
     site = await started(idempotent)
-    worker_reports(site, 12, **AFTER_STOP)
+    worker_reports(site, **AFTER_STOP)
     assert site.states == expected
 
 
 @pytest.mark.parametrize("idempotent", [False, None])
 async def test_retry_later_still_asks_after_a_stop_request(idempotent):
     site = await started(idempotent)
-    worker_reports(site, 12, **AFTER_STOP, retry_after_ms=0)
+    worker_reports(site, **AFTER_STOP, retry_after_ms=0)
     assert site.states == RETRIED
 
 
@@ -111,21 +110,20 @@ async def test_idempotent_work_that_obeys_a_shutdown_has_no_error(reason, is_err
 
 
 @pytest.mark.parametrize(
-    ("version", "idempotent", "failure", "is_left_out"),
+    ("idempotent", "failure", "is_left_out"),
     [
-        (12, None, {}, True),
-        (12, None, {"failure_kind": "retry_requested", "retry_request": "listed"}, True),
-        (12, False, {"failure_kind": "retry_requested", "retry_request": "listed"}, True),
-        (12, None, {"failure_kind": "retry_requested", "retry_request": "after_stop"}, True),
-        (12, None, {"failure_kind": "retry_requested", "retry_request": "explicit"}, False),
-        (12, False, {"failure_kind": "retry_requested", "retry_request": "explicit"}, False),
-        (12, None, {"reason": "refused"}, False),
-        (12, True, {}, False),
-        (11, None, {}, False),
+        (None, {}, True),
+        (None, {"failure_kind": "retry_requested", "retry_request": "listed"}, True),
+        (False, {"failure_kind": "retry_requested", "retry_request": "listed"}, True),
+        (None, {"failure_kind": "retry_requested", "retry_request": "after_stop"}, True),
+        (None, {"failure_kind": "retry_requested", "retry_request": "explicit"}, False),
+        (False, {"failure_kind": "retry_requested", "retry_request": "explicit"}, False),
+        (None, {"reason": "refused"}, False),
+        (True, {}, False),
     ],
 )
-async def test_a_bulk_rerun_of_work_that_may_have_run_needs_an_override(version, idempotent, failure, is_left_out):
-    site = await started_at(version, idempotent, retry={"attempts": 1})
+async def test_a_bulk_rerun_of_work_that_may_have_run_needs_an_override(idempotent, failure, is_left_out):
+    site = await started_at(VERSION, idempotent, retry={"attempts": 1})
     site.fails(**failure)
     assert await bulk_rerun(site) == ("not_selected" if is_left_out else None)
     if is_left_out:

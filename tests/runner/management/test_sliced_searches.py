@@ -4,7 +4,6 @@ import pytest
 
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.schedules.schedule_lists import ALL_BY_NAME
-from fencepost.runner.management.api.status import killed_processes
 from fencepost.runner.management.api.status.run_totals import scan_pending
 from tests.support.large_site import large_site, name_of
 from tests.support.management import decoded
@@ -25,22 +24,18 @@ async def test_a_name_scan_reads_each_row_once_in_order(namespaces):
 
 
 async def test_lists_that_span_several_slices_have_the_first_names():
-    site = await large_site(healthy=300, killed=600, paused=600, late=600, dependant=50)
+    site = await large_site(healthy=300, paused=600, late=600, dependant=50)
     status = await site.get("/v1/status")
-    first = {kind: [name_of(kind, n) for n in range(100)] for kind in ("killed", "paused", "late", "dependant")}
-    assert [each["schedule"] for each in status["killed_processes"]] == first["killed"]
+    first = {kind: [name_of(kind, n) for n in range(100)] for kind in ("paused", "late", "dependant")}
     assert [each["stops"] for each in status["paused"]] == [[f"demo/{name}"] for name in first["paused"]]
     # The search for late work stops once its list is full, so that has any hundred of them.
     late = [each["name"] for each in status["late"]]
     assert late == sorted(set(late))
     assert len(late) == 100
     assert set(late) <= {name_of("late", n) for n in range(600)} | set(first["dependant"][:50])
-    assert {"killed_processes", "paused", "late"} <= set(status["truncated"])
-    assert await site.get("/v1/schedules/count") == {"schedules": 2_150, "disabled": 600, "troubled": 0}
-    assert await site.get("/v1/schedules/count", match="-0005") == {"schedules": 300, "disabled": 100, "troubled": 0}
-    for search in (killed_processes._from_attempts, killed_processes._from_schedules):
-        assert [each.schedule for each in slices.complete(site.db, search(None))][:100] == first["killed"]
-        assert slices.complete(site.db, search({"other"})) == []
+    assert {"paused", "late"} <= set(status["truncated"])
+    assert await site.get("/v1/schedules/count") == {"schedules": 1_550, "disabled": 600, "troubled": 0}
+    assert await site.get("/v1/schedules/count", match="-0005") == {"schedules": 200, "disabled": 100, "troubled": 0}
 
 
 async def test_a_page_stays_full_if_a_schedule_stops_matching_while_it_is_read():

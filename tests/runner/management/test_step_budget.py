@@ -38,7 +38,7 @@ from tests.support.required import DAY_MS, schedule
 from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
 from tests.support.step_meter import MAX_CALENDAR_SEARCHES, MAX_SQL_STEPS, metering
 
-CUSTOMERS = {"healthy": 1_000, "killed": 500, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
+CUSTOMERS = {"healthy": 1_000, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
 CUSTOMERS["dependant"] = CUSTOMERS["late"]
 PRUNING_STEPS = 700_000
 """A step of a large pruning compares a few thousand schedules, which the larger site confirms. It is announced."""

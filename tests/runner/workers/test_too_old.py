@@ -1,4 +1,4 @@
-"""A worker before 0.8.0 gets no new work and is reported, but its results count."""
+"""A worker before 0.8.0 gets no new work, and the waiting run names it."""
 
 import asyncio
 
@@ -24,9 +24,8 @@ def test_neither_its_polls_nor_its_slot_updates_get_it_a_claim():
                 assert not (await old.poll()).claims
                 await one.admission.reports(old.principal, Reports(VERSION, old.next_number(), [], slot_update=update))
                 await asyncio.sleep(1)  # simulated time
-            assert "upgrade Fencepost" in one.runner.refused_workers()["w1"]
             shown = run_routes.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet().diagnose)
-            assert "too old: upgrade Fencepost on w1" in shown.waits_for
+            assert "upgrade Fencepost on worker w1" in shown.waits_for
 
             claim = await FakeWorker(one, "w2", "i2", "l2").claim()
             assert (claim.binding.run_id, claim.binding.attempt) == (run_id, 1)

@@ -101,26 +101,6 @@ async def test_an_oversized_list_is_split_across_requests() -> None:
     assert len(sizes) < 20
 
 
-async def test_an_owner_before_0_8_is_refused_and_offered_no_slot() -> None:
-    current = msgspec.to_builtins(PollReply(1, "node1", 4, "c", 1, [], []))
-    old = {name: value for name, value in current.items() if name != "allows_pacing"}
-    replies, offered = [old, current, current], []
-
-    async def handle(request: web.BaseRequest) -> web.StreamResponse:
-        if request.path != "/v1/poll":
-            return web.Response(status=404)
-        offered.append((await request.json())["slots"])
-        return web.json_response(replies.pop(0))
-
-    async with voter(handle) as url, HttpAdmission([url], TOKEN) as admission:
-        poll = Poll(version=1, incarnation="i", ledger="l", life=1, number=1, epoch=0, slots=1, held=[])
-        with pytest.raises(Rejected, match="upgrade them"):
-            await admission.poll(poll)
-        await admission.poll(poll)
-        await admission.poll(poll)
-    assert offered == [1, 0, 1]
-
-
 async def test_a_poll_carries_claims() -> None:
     reply = PollReply(1, "node1", 4, "c", 1, [claim(("r1", 1), incarnation="i", ledger="l")], [])
     async with voter(answering(reply)) as url, HttpAdmission([url], TOKEN) as admission:

@@ -65,7 +65,7 @@ def test_tasks_commands_and_pods_get_the_local_time(monkeypatch, zone, scheduled
     assert {"name": "FENCEPOST_SHIFTED_TO", "value": shifted.isoformat()} in container["env"]
 
 
-def test_a_claim_of_the_previous_release_gets_its_offset_from_the_time_of_day():
+def test_a_claim_without_the_offset_gets_it_from_the_time_of_day():
     made = replace(TASK, scheduled_for="2027-03-28T00:30:00Z", utc_offset_s=0, shifted_to="2027-03-29T23:30:00Z")
     assert attempt_environment(made, 7)["FENCEPOST_SHIFTED_TO"] == "2027-03-30T00:30:00+01:00"
 

@@ -18,7 +18,6 @@ from fencepost.worker.protocol import (
     CUT_OFF,
     EXPLICIT,
     LISTED,
-    MAX_RETRY_AFTER_MS,
     PERMANENT,
     RETRY_REQUESTED,
     Claim,
@@ -98,7 +97,7 @@ def _is_unrequested_failure(outcome: Outcome) -> bool:
 
 
 def forbid_unrequested_retry(outcome: Outcome) -> Outcome:
-    """Apply a task's own `idempotent=False` in terms that voters before cluster version 8 and older workers obey."""
+    """Apply a task's own `idempotent=False`, which its permit lacks if an isolated process imported newer code."""
     raised_permanent_error = outcome.permanent and not outcome.retry_excluded
     if raised_permanent_error or not _is_unrequested_failure(outcome):
         return outcome
@@ -136,13 +135,12 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     if ending is Ending.UNFINISHED:
         observed = replace(observed, stop_cause=result.unfinished)
     if ending is Ending.FAILED and result.retry_in_ms is not None:
-        at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # older voters read only `retry_after_ms`
-        observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)
+        observed = replace(observed, retry_in_ms=result.retry_in_ms)
     outcome = apply_verdict(observed, "task", ending, cause)
     if outcome.failure_kind == RETRY_REQUESTED:
         outcome = replace(outcome, retry_request=_retry_request(result, cause))
-    if outcome.retry_request == AFTER_STOP and outcome.retry_after_ms is None:
-        # A subclass of `RetryLater` may have no delay. The owner would take it for an older `raise_if_cancelled`.
+    if outcome.retry_request == AFTER_STOP:
+        # Without this field, the owner would take it for an older ledger's `raise_if_cancelled`.
         outcome = replace(outcome, retry_after_ms=0)
     return forbid_unrequested_retry(outcome) if result.forbids_repeat else outcome
 

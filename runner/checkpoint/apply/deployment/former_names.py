@@ -33,7 +33,7 @@ def owner_after(op: Apply, stored: Schedule | None, source: AppliedBy | None) ->
         return source, None
     if source.set_name is not None:
         return source, op.origin.ownership.applied_with
-    # A client before 0.12.0 names no owner, but shows that a definition of nobody's now comes from a file or code.
+    # An apply without `sources` names no owner, but shows that a definition of nobody's now comes from a file or code.
     if live is None or (live.set_name is None and source.kind != "client"):
         return source, None
     return live.applied_by or source, live.applied_with

@@ -5,7 +5,6 @@ import sqlite3
 from msgspec.structs import replace
 
 from fencepost.runner.calendar.periods import Unit, unit_of
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.tables import queries
@@ -15,12 +14,7 @@ from fencepost.runner.local_dates import Dates
 from fencepost.runner.management.advice.rerun.caution import Evidence, OtherRun
 
 
-def once_decides(db: sqlite3.Connection, schedule: Schedule, version: int) -> bool:
-    """Return `states.occurrence.Evidence.once_decides` for a backfill at a cluster version."""
-    return Feature.ONCE_DECIDES_RETIMED.is_in(version) and _has_whole_periods(db, schedule)
-
-
-def _has_whole_periods(db: sqlite3.Connection, schedule: Schedule) -> bool:
+def once_decides(db: sqlite3.Connection, schedule: Schedule) -> bool:
     """Return whether `once` links all runs of one occurrence's work. It does not for a monthly job with `per = "day"`."""
     once = schedule.spec.once
     if not once:
@@ -37,7 +31,7 @@ def narrow(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, dates
         run_id: the work's own run, if it has one.
     """
     assert schedule.spec.once, "only `once` gives it periods"
-    is_decisive = _has_whole_periods(db, schedule)
+    is_decisive = once_decides(db, schedule)
     other_runs = [
         other
         for other in evidence.other_runs

@@ -27,7 +27,6 @@ from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once import holders, local_days
 from fencepost.runner.checkpoint.apply.once.failures import is_work_of_period
 from fencepost.runner.checkpoint.apply.retries.retry_now import check_retry_now
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, named_ms
@@ -210,10 +209,9 @@ def check_params(period: TriggerPeriod, given: Mapping[str, ParamValue]) -> Obje
     if isinstance(values, ParamError) or values == default_params(period.schedule) or period.occurrence_ms() is None:
         return None  # the state machine or `_check_calendar` has the better refusal, if any
     problem = f"a run with other parameters would take {period.name}, and keep that period's usual run from launching"
-    option = f"--period {period.argument}" if period.commit.has(Feature.NAMED_PERIODS) else "--force and --because"
     fix = (
         "for tests, declare a separate schedule with `manual = true`;"
-        f" only if this run does the work of {period.name}, add {option}"
+        f" only if this run does the work of {period.name}, add --period {period.argument}"
     )
     return Objection(PERIOD_NEEDED, problem, fix)
 
@@ -229,9 +227,7 @@ def _check_shifted_payday(period: TriggerPeriod, holding: Holding) -> Objection 
         f"the occurrence of {following.name} is shifted into {period.name} and has not been done,"
         f" but a plain trigger does the work of {period.name}"
     )
-    if not period.commit.has(Feature.NAMED_PERIODS):
-        fix = f"see `fencepost why {name}`; if you mean {period.name}, {_MANUAL}"
-    elif not following.is_still_to_come():
+    if not following.is_still_to_come():
         fix = _advise_on_past(following, following.occurrence_ms() or 0)
     elif (objection := next(find_objections(following), None)) is not None:
         fix = objection.fix
@@ -239,8 +235,7 @@ def _check_shifted_payday(period: TriggerPeriod, holding: Holding) -> Objection 
         fix = f"to do the work of {following.name} now, run `fencepost trigger {name} --period {following.argument}`"
     if holding.holders:
         return Objection(PERIOD_HELD, f"{problem}, which is held by {describe_holder(holding.holders[0])}", fix)
-    if period.commit.has(Feature.NAMED_PERIODS):
-        fix = f"if you mean {period.name}, add --period {period.argument}; otherwise, {fix}"
+    fix = f"if you mean {period.name}, add --period {period.argument}; otherwise, {fix}"
     return Objection(PERIOD_NEEDED, problem, fix)
 
 

@@ -340,7 +340,7 @@ def _advise_backfill(
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
     db, head, version = commit.cache.db, commit.head, commit.version
-    classify = partial(coverage.classify, db, head, schedule, once_decides=once_decides(db, schedule, version))
+    classify = partial(coverage.classify, db, head, schedule, once_decides=once_decides(db, schedule))
     verdict = classify(skip.first_ms)
     if isinstance(verdict.record, Run):  # a range whose times are unknown keeps its bounds after a backfill
         verdict = classify(skip.last_ms)

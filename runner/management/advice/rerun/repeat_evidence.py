@@ -21,7 +21,6 @@ from fencepost.runner.checkpoint.apply.retries.retry_lists import was_list_short
 from fencepost.runner.checkpoint.apply.runs.new_run import repeat_policy
 from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent
 from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.once import stamp_of
@@ -264,7 +263,7 @@ def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:
         return True
     if run.is_delivery or run.is_notification:
         return False
-    return commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT) and not _is_idempotent(run, schedule)
+    return not _is_idempotent(run, schedule)
 
 
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:

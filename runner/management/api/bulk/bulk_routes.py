@@ -212,7 +212,7 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     if query.action in {"resolve", "retry_now"}:
         return [replace(selection, ended_by=revision)]
     if query.action == "rerun":
-        # A cursor has the number of its scan, and must stay valid on an owner of 0.11.0, whose first scan is empty.
+        # A cursor has the number of its scan, and must stay valid on an owner of the previous release, whose first scan is empty.
         return [replace(selection, states=()), replace(selection, ended_by=revision)]
     states, selection = selection.states or (), replace(selection, created_by=(revision, at_ms))
     has_jobs = SCHEDULED in states and (query.schedule is None or f"/{job_name('')}" in query.schedule)

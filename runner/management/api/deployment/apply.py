@@ -144,7 +144,7 @@ def _offer(commit: Commit, action: ActionForm) -> ActionForm:
         return offer(commit, action)
     schedule = queries.schedule_named(commit.tables, *action.schedule.split("/", 1))
     first_ms, last_ms = parse_utc_ms(action.first or ""), parse_utc_ms(action.last or "")
-    if schedule is not None and first_ms and last_ms and once_decides(commit.tables, schedule, commit.version):
+    if schedule is not None and first_ms and last_ms and once_decides(commit.tables, schedule):
         action = action.with_reasons(caution_reasons_of_occurrences(commit.tables, schedule, first_ms, last_ms).reasons)
     return offer(commit, action)
 

@@ -25,7 +25,6 @@ from fencepost.runner.checkpoint.apply.rerun.backfill import (
 from fencepost.runner.checkpoint.apply.rerun.marks import mark_of_span
 from fencepost.runner.checkpoint.apply.schedules.schedule_changes import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice, Unplanned
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
@@ -196,9 +195,9 @@ def _complete_op(commit: Commit, fleet: Fleet, op: Backfill, schedule: Schedule,
         raise refusal_problem("stale_plan")
     op = _with_moved_times(db, _with_outstanding(db, op, schedule), schedule)
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
-    if once_decides(db, schedule, commit.version):
+    if once_decides(db, schedule):
         op = replace(op, once_decides=True)
-    if not op.force and Feature.BACKFILL_REPEATS.is_in(commit.version):
+    if not op.force:
         op = _with_repeats(commit, op, schedule)
     if op.force and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)

@@ -276,9 +276,7 @@ def _deciding_schedule(
     db = commit.cache.db
     classify = partial(coverage.classify, db, commit.head, reproduced=reproduced)
     for row, upstream in zip(chain, (*chain[1:], None), strict=True):
-        verdict = classify(
-            row, at_ms, shifted=shifted and upstream is None, once_decides=once_decides(db, row, commit.version)
-        )
+        verdict = classify(row, at_ms, shifted=shifted and upstream is None, once_decides=once_decides(db, row))
         if verdict.record is not None or verdict.launch is Launch.POSSIBLE or verdict.upstream_reported_success:
             return None if row is not chain[0] and verdict.reason == HAS_RUN else (row, verdict)
         if (upstream is None and at_ms <= row.watermark_ms) or (upstream is not None and not verdict.forbidden):

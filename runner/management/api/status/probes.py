@@ -14,7 +14,7 @@ from fencepost.models.outstanding.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.models.recovery.restored import RestoredForm
 from fencepost.models.status.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
-from fencepost.models.status.conditions import KilledProcessesForm, PausedForm, RetryingForm, plain_reason
+from fencepost.models.status.conditions import PausedForm, RetryingForm, plain_reason
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.slices import Sliced, batches
@@ -30,7 +30,6 @@ from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import schedule_problems
-from fencepost.runner.management.api.status.killed_processes import scan_killed_processes, with_killed_processes
 from fencepost.runner.management.api.status.measurements import leftover_work_forms
 from fencepost.runner.management.api.status.metrics import (
     CONTENT_TYPE,
@@ -89,7 +88,6 @@ class _Lists(NamedTuple):
     troubled: list[TroubledForm]
     paused: list[PausedForm]
     late: list[LateGroupForm]
-    killed_processes: list[KilledProcessesForm]
 
 
 class _Found(NamedTuple):
@@ -108,11 +106,10 @@ def scan_status(management: Management, principal: Principal) -> Sliced[StatusFo
     management.failures.get(db, management.clock.wall_ms(), management.clock.mono_s())  # if it is slow, it is reused
     # The long searches go first, so that the descriptions are as recent as possible.
     maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
-    killed_processes = yield from scan_killed_processes(namespaces)
     paused = yield from schedule_problems.scan_paused(namespaces, now_ms, MAX_LISTED + 1)
     late = yield from late_work.scan_late(management, namespaces, now_ms)
     troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
-    form = yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late, killed_processes))
+    form = yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late))
     return (yield from scan_errors(form, principal))
 
 
@@ -171,7 +168,6 @@ def _read_status(
         form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
         form = replace(form, outstanding=[with_params(db, principal, each) for each in form.outstanding])
         form = late_work.with_late(form, lists.late)
-        form = with_killed_processes(form, lists.killed_processes)
     form = late_work.with_required_work(db, form, principal.namespaces)
     form = with_retrying(db, form, principal, wall_ms)
     form = replace(form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal)))

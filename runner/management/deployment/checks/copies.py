@@ -1,7 +1,7 @@
 """Finds the copies that an apply leaves running: schedules that it omits, and that do the work of one that it declares.
 
 A rename without pruning makes one. The owner looks for them before it proposes the apply, because only a calendar shows
-whether a schedule can still run. The check therefore works at every cluster version.
+whether a schedule can still run.
 """
 
 import sqlite3
@@ -69,11 +69,11 @@ def check_copies(context: Context) -> Iterator[Finding]:
         unmatched.discard(copy.spec.full_name)
         yield Finding.of_caution(_caution_of(copy), Code.OMITTED_COPY if copy.is_payment else Code.HARMLESS_COPY)
     if finder.has_stopped_early:
-        unchecked = [spec for spec in context.op.schedules if spec.full_name in unmatched and finder.is_payment(spec)]
+        unchecked = [spec for spec in context.op.schedules if spec.full_name in unmatched and is_not_idempotent(spec)]
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
     for copy in finder.find(context.declared.keys() - context.created):
         yield Finding.of_caution(_caution_of(copy), Code.EXISTING_COPY)
-    own = own_sources(context.request, context.commit)
+    own = own_sources(context.request)
     for spec, row in finder.find_retimed(unmatched, own):
         # Once the new name exists, it ignores the pause, and no edit of it is compared with the old one's runs.
         code = Code.OMITTED_COPY if _is_own_and_paused(row, own) else Code.RETIMED_COPY
@@ -88,7 +88,7 @@ def check_enabled_copies(commit: Commit, row: Schedule) -> Iterator[Finding]:
     for copy in finder.find(rows):
         if copy.is_payment and not copy.is_paused:
             yield Finding(Code.ENABLED_COPY, copy.spec.qualified_name, {"other": copy.row.spec.qualified_name})
-    if finder.has_stopped_early and any(map(finder.is_payment, op.schedules)):
+    if finder.has_stopped_early and any(map(is_not_idempotent, op.schedules)):
         yield Finding(Code.UNCHECKED_COPIES, row.spec.qualified_name)
 
 
@@ -123,7 +123,6 @@ class _CopyFinder:
         self.has_stopped_early = False
         self._db = db
         self._now_ms = commit.now_ms
-        self._version = commit.version
         self._specs = [spec for spec in with_current_upstreams(db, op.schedules, plan.new_names) if not spec.is_rule]
         self._digests = {spec.full_name: digests_of(spec) for spec in self._specs}
         self._links: dict[FullName, _Link | None] = {}
@@ -151,7 +150,12 @@ class _CopyFinder:
                 continue
             rows = omitted.get(self._identity_of(chain), ())
             similar = [
-                _Copy(spec, row, self._is_paused(row, beside=chain), self.is_payment(spec) or self.is_payment(row.spec))
+                _Copy(
+                    spec,
+                    row,
+                    self._is_paused(row, beside=chain),
+                    is_not_idempotent(spec) or is_not_idempotent(row.spec),
+                )
                 for row in rows
             ]
             similar.sort(key=_harm_of, reverse=True)
@@ -159,9 +163,6 @@ class _CopyFinder:
                 if self._can_run(self._chain_of(copy.row.spec.full_name), beside=chain):
                     yield copy
                     break
-
-    def is_payment(self, spec: ScheduleSpec) -> bool:
-        return is_not_idempotent(spec, self._version)
 
     def _is_paused(self, row: Schedule, beside: Sequence[_Link]) -> bool:
         shared = {link.spec.full_name for link in beside}
@@ -172,7 +173,7 @@ class _CopyFinder:
         self, names: Collection[FullName], own: Collection[AppliedBy]
     ) -> Iterator[tuple[ScheduleSpec, Schedule]]:
         """Yield each of these definitions that may be both a rename and a retiming of a payment."""
-        specs = [spec for spec in self._specs if spec.full_name in names and self.is_payment(spec)]
+        specs = [spec for spec in self._specs if spec.full_name in names and is_not_idempotent(spec)]
         if not specs:
             return
         by_target = defaultdict[Hashable, list[Schedule]](list)

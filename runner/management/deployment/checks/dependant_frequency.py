@@ -29,7 +29,7 @@ def read_payments(context: Context, retiming: Retiming) -> list[ScheduleSpec]:
     """Return the dependants that are not idempotent, and that take their times from a retimed definition."""
     chain = chain_after_apply(context.commit, retiming.spec, retiming.row, context.plan, context.declared)
     dependants = [spec for spec, _ in chain if isinstance(spec.trigger, After) and not spec.shadow]
-    return [spec for spec in dependants if is_not_idempotent(spec, context.commit.version)]
+    return [spec for spec in dependants if is_not_idempotent(spec)]
 
 
 def check_frequency(context: Context, retiming: Retiming, payments: list[ScheduleSpec]) -> Iterator[Finding]:

@@ -22,7 +22,7 @@ def check_early_runs(context: Context, retiming: Retiming, payments: Sequence[Sc
         return
     if spec.once:
         return  # an early run holds its period
-    if is_not_idempotent(spec, commit.version) or any(not each.once for each in payments):
+    if is_not_idempotent(spec) or any(not each.once for each in payments):
         first_ms = min(first_ms for first_ms, _ in coming)
         last_ms = max(last_ms for _, last_ms in coming)
         facts = {"first": format_timestamp(first_ms), "last": format_timestamp(last_ms)}

@@ -24,7 +24,7 @@ from fencepost.runner.schedule_spec import AppliedBy
 def check_omissions(context: Context) -> Iterator[Finding]:
     """Find what the apply's own sources have dropped, what was last applied with them, and what nobody has adopted."""
     request = context.request
-    own = own_sources(request, context.commit)
+    own = own_sources(request)
     if not (own or context.op.pruning):
         return
     groups = [] if context.op.pruning else groups_of(own, used_namespaces(request.options, request.body))

@@ -24,7 +24,7 @@ from fencepost.runner.target_fields import task_or_work_of, work_of
 
 def check_other_namespaces(context: Context) -> Iterator[Finding]:
     """Find each schedule whose name or work its set also keeps in another namespace, if the caller can see that."""
-    op, plan, version = context.op, context.plan, context.commit.version
+    op, plan = context.op, context.plan
     if not op.origin or op.origin.source == "client":
         return
     handled = context.handled
@@ -45,7 +45,7 @@ def check_other_namespaces(context: Context) -> Iterator[Finding]:
     payment_ids = []
     if set_name is not None and arriving:
         payment_ids = find_payment_elsewhere(context.db, arriving, handled, set_name, visible, MAX_ROWS)
-        rows = [row for row in schedule_lists.by_id(context.db, payment_ids) if is_not_idempotent(row.spec, version)]
+        rows = [row for row in schedule_lists.by_id(context.db, payment_ids) if is_not_idempotent(row.spec)]
         pairs += _pair_by_work(arriving, rows, context.commit.now_ms)
 
     for spec, row in pairs:
@@ -53,7 +53,7 @@ def check_other_namespaces(context: Context) -> Iterator[Finding]:
         yield Finding.to_record(schedule_ops.Finding(caution))
     if set_name is not None and MAX_ROWS in {len(namesake_ids), len(payment_ids)}:
         reported = {spec.full_name for spec, _ in pairs}
-        unchecked = [spec for spec in arriving if spec.full_name not in reported and is_not_idempotent(spec, version)]
+        unchecked = [spec for spec in arriving if spec.full_name not in reported and is_not_idempotent(spec)]
         yield from group_findings(Finding(Code.UNCHECKED_COPIES, spec.qualified_name) for spec in unchecked)
 
 

@@ -30,7 +30,7 @@ def check_replacements(context: Context) -> Iterator[Finding]:
     """
     if not context.plan.removed:
         return
-    for new, old in islice(_find_pairs(context.op, context.plan, context.commit.version), _MAX_PAIRS):
+    for new, old in islice(_find_pairs(context.op, context.plan), _MAX_PAIRS):
         as_replacement = Deployment(context.plan.rows, replaced={new.full_name: old})
         retiming = read_retiming(context.commit, new, as_replacement, context.declared)
         if retiming is None:
@@ -55,7 +55,7 @@ def check_returns(context: Context) -> Iterator[Finding]:
     returning = {}
     for spec in plan.created(context.op.schedules):
         row = plan.rows.get(spec.full_name)
-        if row is not None and row.was_pruned and is_not_idempotent(spec, context.commit.version):
+        if row is not None and row.was_pruned and is_not_idempotent(spec):
             returning[spec.namespace, row.deleted_ms, work_of(default_target(spec))] = spec
     if not returning:
         return
@@ -68,7 +68,7 @@ def check_returns(context: Context) -> Iterator[Finding]:
             yield Finding(Code.RETURNS_BESIDE_REPLACEMENT, old.qualified_name, {"other": spec.qualified_name})
 
 
-def _find_pairs(op: Apply, plan: Deployment, version: int) -> Iterator[tuple[ScheduleSpec, Schedule]]:
+def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Schedule]]:
     """Pair new schedules with the pruned ones of their program, except those that an equal target already links."""
     arriving = defaultdict[Hashable, list[ScheduleSpec]](list)
     for spec in plan.created(op.schedules):
@@ -85,5 +85,5 @@ def _find_pairs(op: Apply, plan: Deployment, version: int) -> Iterator[tuple[Sch
         if len(specs) * len(leaving[key]) > _MAX_PAIRS_PER_PROGRAM:
             continue
         for new, old in product(specs, leaving[key]):
-            if is_not_idempotent(new, version) or is_not_idempotent(old.spec, version):
+            if is_not_idempotent(new) or is_not_idempotent(old.spec):
                 yield new, old

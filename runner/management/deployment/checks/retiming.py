@@ -32,7 +32,6 @@ from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_
 from fencepost.runner.checkpoint.apply.schedules.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
@@ -98,7 +97,6 @@ class Retiming:
     is_only_delayed: bool = False
     dated_last: Dated | None = None
     dated_earlier: Dated | None = None
-    guards_undeclared: bool = False
     root: Schedule | None = None
     upstream_change: _UpstreamChange | None = None
     manual_offsets_s: Mapping[int, int | None] = dataclasses.field(default_factory=dict)
@@ -163,7 +161,7 @@ def read_retiming(
     is_required = records_own_gaps and (spec.is_required or has_required_dependant(commit, row))
     guarded = read_guarded_work(commit, spec, row, plan, declared)
     chain = list(chain_after_apply(commit, spec, row, plan, declared))
-    is_critical = is_required or any(each.is_required or is_not_idempotent(each, commit.version) for each, _ in chain)
+    is_critical = is_required or any(each.is_required or is_not_idempotent(each) for each, _ in chain)
     manual_ms = {guarded.default_run_ms, *guarded.manual_runs_ms.values()} - {-1}
     shifted = None if root.moves is None else root
     has_pause = any(not stored.enabled for _, stored in chain)
@@ -180,10 +178,9 @@ def read_retiming(
         is_required=is_required,
         is_critical=is_critical,
         is_only_delayed=is_only_delayed,
-        defers_gaps=is_plain and has_pause and commit.has(Feature.SETTLED_REPEATS),
+        defers_gaps=is_plain and has_pause,
         dated_last=dated_occurrence(commit.tables, row, max(times)) if times else None,
         dated_earlier=_read_earlier_run(commit, row, max(times, default=None)),
-        guards_undeclared=commit.has(Feature.NOT_IDEMPOTENT_BY_DEFAULT),
         root=shifted,
         upstream_change=upstream_change,
         manual_offsets_s={at_ms: manual_offset_s(commit.tables, row, at_ms) for at_ms in manual_ms},
@@ -196,8 +193,6 @@ def _records_own_gaps(commit: Commit, spec: ScheduleSpec, row: Schedule, plan: D
     """Return False for a dependant that inherits the record of a gap from its upstream. Two items would run it twice."""
     if not isinstance(spec.trigger, After):
         return True
-    if not commit.has(Feature.SETTLED_REPEATS):
-        return False
     if change := _upstream_change(spec, plan):
         return change == "replaced"  # it inherits no skip from before it began to follow that schedule
     # The `id` of `once` links a new upstream to the pruned one, whatever their work.
@@ -488,8 +483,7 @@ def _find_surplus(retiming: Retiming, head: Head, now_ms: int) -> tuple[tuple[Se
     possible = _possible_history(retiming, head, now_ms)
     if (dated := possible.dated) is not None:
         found = [replace(each, latest_local=(dated.at_ms, dated.utc_offset_s)) for each in found]
-    if retiming.guards_undeclared:
-        found = [replace(each, guards_undeclared=True) for each in found]
+    found = [replace(each, guards_undeclared=True) for each in found]
     periods = tuple(
         replace(each, former_ids=guarded.former_ids, last_ms=max(possible.last_ms or 0, each.last_ms or 0) or None)
         for each in found

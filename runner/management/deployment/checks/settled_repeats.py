@@ -12,7 +12,6 @@ from fencepost.runner.calendar.periods import Span, Unit, nominal_times, per_of,
 from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.checkpoint.apply.deployment.surplus_holders import judge, read_holders, stored_work_key, work_key
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
@@ -46,9 +45,7 @@ class Payer(NamedTuple):
 
 
 def read_payers(context: Context, retiming: Retiming) -> list[Payer] | None:
-    """Return None if the surplus skips stay outstanding: at cluster version 11, or if `once` has rules of its own."""
-    if not context.commit.has(Feature.SETTLED_REPEATS):
-        return None
+    """Return None if the surplus skips stay outstanding, because `once` has rules of its own."""
     members = list(chain_after_apply(context.commit, retiming.spec, retiming.row, context.plan, context.declared))
     payers = []
     behind_payer: set[str] = set()

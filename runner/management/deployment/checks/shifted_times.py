@@ -71,7 +71,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
 def _code_of_skipped(context: Context, spec: ScheduleSpec, reason: str) -> Code:
     """Suspect a run at another time only after a retiming, and only if `once` would not guard the backfill."""
     row = context.continued_row(spec)
-    is_guarded = row is not None and once_decides(context.db, replace(row, spec=spec), context.commit.version)
+    is_guarded = row is not None and once_decides(context.db, replace(row, spec=spec))
     return Code.SHIFTED_BY_RETIMING if reason == RETIMED and not is_guarded else Code.SHIFTED_AND_SKIPPED
 
 

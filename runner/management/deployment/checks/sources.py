@@ -24,7 +24,7 @@ def check_sources(context: Context) -> Iterator[Finding]:
 
 
 def _find_source_changes(context: Context) -> Iterator[Finding]:
-    op, own = context.op, set(own_sources(context.request, context.commit))
+    op, own = context.op, set(own_sources(context.request))
     for index, spec in enumerate(op.schedules):
         if (row := context.plan.rows.get(spec.full_name)) is None:
             continue
@@ -44,8 +44,7 @@ def _takeover_code(spec: ScheduleSpec, row: Schedule, new: AppliedBy, own: Conta
         return None
     if old.set_name is None:  # it is adopted, but a program that has put it may put it again
         return Code.TAKEN_OVER if old.kind == "client" else None
-    # Below cluster version 12, an edit by name takes a schedule from its set.
-    if new.set_name in {None, old.set_name} or _has_same_work(spec, row):
+    if new.set_name == old.set_name or _has_same_work(spec, row):
         return Code.TAKEN_OVER
     return Code.REPLACES_OTHER_SOURCE
 

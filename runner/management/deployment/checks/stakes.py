@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Span, times_within
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION
 from fencepost.runner.checkpoint.states.once import Holding
@@ -33,15 +32,14 @@ WEIGHED: Final = _REPEATS | _GAPS
 def weigh(context: Context, finding: Finding, served: Sequence[Served]) -> Finding:
     """Return a finding as a note if its work tolerates it, or as a refusal if it repeats or loses work that does not."""
     # `once_omissions` has already removed the gaps that it records.
-    if finding.drops_required_run and context.commit.has(Feature.SETTLED_REPEATS):
+    if finding.drops_required_run:
         return dataclasses.replace(finding, code=Code.UNRECORDED_GAP)
     chain = _read_chain(context, finding.schedule)
     if finding.code in _GAPS:
         return _as_note(finding, Code.HARMLESS_GAP) if all(map(_tolerates_gap, chain)) else finding
     if all(map(_tolerates_repeat, chain)):
         return _as_note(finding, Code.HARMLESS_REPEAT)
-    # At cluster version 11, undeclared work is in neither group, and keeps its caution.
-    payments = [each for each in chain if is_not_idempotent(each, context.commit.version) and not each.shadow]
+    payments = [each for each in chain if is_not_idempotent(each) and not each.shadow]
     if payments and _runs_again(context, finding, chain[0], payments, served):
         return dataclasses.replace(finding, code=Code.UNSKIPPED_REPEAT)
     return finding
@@ -58,7 +56,7 @@ def _read_chain(context: Context, qualified_name: str) -> list[ScheduleSpec]:
 
 
 def _tolerates_repeat(spec: ScheduleSpec) -> bool:
-    return not (spec.idempotent is False or spec.is_undeclared)
+    return not is_not_idempotent(spec)
 
 
 def _tolerates_gap(spec: ScheduleSpec) -> bool:

@@ -62,7 +62,7 @@ def read_guarded_work(
     default_run_ms = -1
     other_work = {}
     for definition, link in chain_after_apply(commit, spec, row, plan, declared):
-        if is_not_idempotent(definition, commit.version) and not definition.shadow:
+        if is_not_idempotent(definition) and not definition.shadow:
             own_ids = former_ids if link is row else ()
             name = definition.qualified_name
             # Once it has times of its own, no unfinished run of its former upstream can start it.

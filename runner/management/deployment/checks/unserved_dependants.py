@@ -14,7 +14,6 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.omitted_periods import OmittedPeriod, find_omitted, is_whole_period
 from fencepost.runner.calendar.retiming import Dated
 from fencepost.runner.checkpoint.apply.once.dependants import find_unserved
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.ids import format_timestamp
@@ -29,7 +28,7 @@ from fencepost.runner.schedule_spec import After
 def check_unserved_dependants(context: Context, retiming: Retiming) -> Iterator[Finding]:
     """Check the first schedule of a chain."""
     commit, row, ran = context.commit, retiming.row, retiming.dated_last
-    if not commit.has(Feature.SETTLED_REPEATS) or isinstance(row.spec.trigger, After):
+    if isinstance(row.spec.trigger, After):
         return
     if row.deleted_ms is not None or not row.enabled or row.reached_max_runs:
         return  # the old calendar would not have run either

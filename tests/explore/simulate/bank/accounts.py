@@ -9,8 +9,6 @@ from dataclasses import dataclass
 from tests import promises
 
 SETTINGS = {False: "false", None: "not set", True: "true"}
-DEFAULT_SINCE = 12
-"""The cluster version from which work that declares nothing is not idempotent."""
 
 
 @dataclass(eq=False)
@@ -23,7 +21,7 @@ class Payment:
         task_forbids: its worker's own code says `idempotent=False`, which even older voters obey.
         end: how its function or command stopped; None before that.
         is_falsely_attested: a person stated that it had stopped, before it had.
-        must_stay_stopped: it declares nothing, paid, and was then cut off under the default of `DEFAULT_SINCE`.
+        must_stay_stopped: it declares nothing, paid, and was then cut off.
     """
 
     occurrence: object
@@ -41,8 +39,7 @@ class Payment:
 class Bank:
     """Takes money whenever a launch asks. It ignores idempotency keys, and no restore rolls it back."""
 
-    def __init__(self, report, counts=None, *, version=lambda: DEFAULT_SINCE):
-        self._version = version
+    def __init__(self, report, counts=None):
         self._report, self.counts = report, Counter() if counts is None else counts
         self._payments, self._requests = defaultdict(list), Counter()
         self._assumed_harmless = set()  # occurrence and number of the request
@@ -105,7 +102,7 @@ class Bank:
         if payment.idempotent is False and (payment.occurrence, payment.requests) in self._assumed_harmless:
             effects = sum(each.has_paid for each in self._payments[payment.occurrence])
             self._report_all(payment, promises.check_single_effect(effects))
-        if self._is_under_default(payment) and (payment.occurrence, payment.requests) in self._assumed_harmless:
+        if payment.idempotent is None and (payment.occurrence, payment.requests) in self._assumed_harmless:
             paid_before = any(each.has_paid and each not in series for each in self._payments[payment.occurrence])
             self._report_all(payment, promises.check_default(repeats_payment=paid_before))
 
@@ -113,12 +110,9 @@ class Bank:
         payment.end, payment.was_asked_to_stop = how, was_asked
         if payment.idempotent is False and payment.has_paid:
             self.counts[f"bank: paid under false, and {_fate(payment)}"] += 1
-        if self._is_under_default(payment) and payment.has_paid and (was_asked or how in {"stopped", "killed"}):
+        if payment.idempotent is None and payment.has_paid and (was_asked or how in {"stopped", "killed"}):
             payment.must_stay_stopped = True
             self.counts["bank: paid without a setting, and was cut off"] += 1
-
-    def _is_under_default(self, payment):
-        return payment.idempotent is None and self._version() >= DEFAULT_SINCE
 
     def _report_all(self, payment, violations):
         for violation in violations:

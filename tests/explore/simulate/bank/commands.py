@@ -17,7 +17,7 @@ class CommandBank:
     """
 
     def __init__(self, world):
-        self._world, self._bank = world, Bank(world.checker.report, version=lambda: world.checker.version)
+        self._world, self._bank = world, Bank(world.checker.report)
         self.counts = self._bank.counts
         self._declared, self._occurrences, self._payments = {}, {}, {}
 

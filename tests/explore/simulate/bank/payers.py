@@ -21,7 +21,7 @@ class Payers:
     """
 
     def _set_up_payers(self):
-        self._bank = Bank(self.report, self.oracle.counts, version=lambda: self.cluster.version)
+        self._bank = Bank(self.report, self.oracle.counts)
         self._payers, self._schedule_times, self._payments = {}, {}, {}
         self._current, self._current_at_backup = {}, {}  # each schedule's setting
         self._occurrences, self._closed = {}, {}  # by run ID; why an occurrence must not launch

@@ -22,7 +22,6 @@ class Execution:
         end: "returned" (for a request, a 2xx response), "failed" (its own error), "stopped" (CancelledError),
             "abandoned" (CancelledError, but a job that it had handed off completed), "unanswered", "killed" or
             "ended by its worker"; None while it runs.
-        may_fail_at_stop: it was "stopped" at a cluster version that makes this a failure, which may be retried.
         cancelled_s: when the first cancellation after its start was accepted.
         shutdown_s: when its worker's drain period ends.
         worker_died_s: when its worker's process exited or was killed.
@@ -41,7 +40,6 @@ class Execution:
     saw_stop: bool = False
     raised_unlisted: bool = False
     end: str | None = None
-    may_fail_at_stop: bool = False
     ended_s: float = math.inf
     cancelled_s: float = math.inf
     shutdown_s: float = math.inf

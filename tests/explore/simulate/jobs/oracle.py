@@ -6,7 +6,6 @@ from copy import copy
 from dataclasses import dataclass
 
 from tests import promises
-from tests.explore.simulate.bank.accounts import DEFAULT_SINCE
 from tests.explore.simulate.jobs.execution import RETRY_LATER_S, STOP_WAIT_S, Execution
 from tests.explore.simulate.operations.timetable import seconds
 
@@ -96,8 +95,7 @@ class Oracle:
         unconfirmed: finished executions whose attempt has not yet been seen in a final state.
     """
 
-    def __init__(self, now_s, report, version):
-        self._version = version
+    def __init__(self, now_s, report):
         self.counts, self.jobs, self.unconfirmed, self.frozen = Counter(), {}, [], False
         self._now_s, self._report, self._executions = now_s, report, defaultdict(list)
         self._restored_s = self._stepped_s = 0
@@ -269,7 +267,7 @@ class Oracle:
         if job.kind == "webhook":
             is_retry = last.end != "returned" or last.started_s < self._restored_s
         else:
-            is_retry = 0 < job.launches < job.attempts and (last.end == "failed" or last.may_fail_at_stop)
+            is_retry = 0 < job.launches < job.attempts and last.end == "failed"
             is_retry = is_retry and not last.failed_permanently
             is_retry = is_retry and not last.raised_unlisted_after(job.timeout_s, RACE_S)
             if (
@@ -292,7 +290,6 @@ class Oracle:
             self._report(f"{violation}: {job_id}")
 
     def ended(self, execution):
-        execution.may_fail_at_stop = execution.end == "stopped" and self._version() < DEFAULT_SINCE
         _, job = self._find(execution.token)
         if job is not None and execution.started_s > self._restored_s:
             self.unconfirmed.append(execution)
@@ -377,9 +374,6 @@ class Oracle:
         if execution.saw_stop or times_s[cause] < execution.ended_s - RACE_S:
             self.counts[f"{cause}: {how}"] += 1
             expected = OUTCOMES[how][cause != "cancellation"] if how in OUTCOMES else attempt["state"]
-            if expected == "Quiesced" and how == "stopped" and execution.may_fail_at_stop:
-                may_be_reported_since = self._version() >= DEFAULT_SINCE
-                expected = "Quiesced" if may_be_reported_since and attempt["state"] == "Quiesced" else "Failed"
             self.require(attempt["state"] == expected, f"outcome: {cause}, {how}: {attempt['state']}: {job_id}")
 
     def is_settled(self, job_id, shown):

@@ -17,7 +17,7 @@ CLAIMED_WITHIN_S = 0.5
 
 class JobScenario(Payers, Deployment):
     def _create_oracle(self):
-        return Oracle(self.cluster.now_s, self.report, lambda: self.cluster.version)
+        return Oracle(self.cluster.now_s, self.report)
 
     async def _set_up(self):
         self._requests, self._backup, self._bulk_actions = [], None, []

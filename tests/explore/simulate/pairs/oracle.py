@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from tests.explore.simulate.bank.accounts import DEFAULT_SINCE, Bank
+from tests.explore.simulate.bank.accounts import Bank
 from tests.explore.simulate.pairs.timetable import Timetable
 
 # What the cluster knows about a launch. Each but FAILED is also the override that allows repeating it.
@@ -158,7 +158,7 @@ class Oracle:
         resolved: the `ResolvedWork`. It, `required` (the `RequiredWork`) and `periods` are informed of commands.
     """
 
-    def __init__(self, clock, report, version):
+    def __init__(self, clock, report):
         self._clock, self._report = clock, report
         self.counts, self.intent, self.attempts = Counter(), Intent(), 1
         self.owed, self.due_s, self.holds = {}, {}, {}
@@ -173,7 +173,7 @@ class Oracle:
         self._settings = set()  # each `idempotent` that the schedule has had
         self._predecessor_until_s = 0
         self.resolved = self.required = self.periods = None
-        self.bank, self._version = Bank(report, self.counts, version=version), version
+        self.bank = Bank(report, self.counts)
 
     def launches(self):
         return self._launches
@@ -352,7 +352,7 @@ class Oracle:
         return self.has_forbidden_repeats and not launch.work.startswith("job:")
 
     def forbids_repeat(self, idempotent):
-        return idempotent is False or (idempotent is None and self._version() >= DEFAULT_SINCE)
+        return idempotent is False or idempotent is None
 
     @property
     def has_forbidden_repeats(self):

@@ -56,7 +56,7 @@ class PairScenario(Deployment):
         async with asyncio.TaskGroup() as tasks:
             self.cluster = self.cluster_type(self.plan, tasks, self.timing)
             self.cluster.clock.step_ms += (PERIOD_S - FIRST_DUE_S) * 1000
-            self.oracle = self.cluster.oracle = Oracle(self.cluster.clock, self.report, lambda: self.cluster.version)
+            self.oracle = self.cluster.oracle = Oracle(self.cluster.clock, self.report)
             self._backups, self._is_clock_wrong, self._tried, self._has_changed = {}, False, 0, False
             self.pager = pager.Pager(self.cluster.clock.mono_s)
             self.resolved = self.oracle.resolved = ResolvedWork(self.oracle)

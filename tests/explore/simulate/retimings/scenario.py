@@ -92,7 +92,7 @@ class RetimingScenario(Deployment):
         self._backup = self.cluster.log.db.serialize()
 
     async def do_restore(self):
-        """Restore the backup with `--freeze`, as docs/incidents/disaster-recovery.md does."""
+        """Restore the backup frozen, as docs/incidents/disaster-recovery.md does."""
         self._working.cancel()
         self.cluster.restore(self._backup, freeze=True)
         self._frozen_hour = self._hour()

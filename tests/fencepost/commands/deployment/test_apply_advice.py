@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from fencepost.cluster.ports import PeerStatus
-from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -74,16 +73,6 @@ def test_a_rename_from_before_the_upgrade_is_explicit_once_it_is_stated_again(si
     assert site.names() == {"backup"}
 
 
-def test_on_a_held_cluster_another_sets_schedule_moves_only_with_its_target(site):
-    site.live.version = LOWEST_RUNNING_VERSION
-    site.deploy(file=[hourly("cleanup", "theirs")], options="--set other")
-    refusal = site.refused(file=[hourly("cleanup", "ours")], options=SHOP)
-    assert '"theirs"' in site.follow(refusal, "show")
-    for program in ("theirs", "ours"):
-        site.deploy(file=[hourly("cleanup", program)], options=SHOP)
-    assert run_hour(site, 1) == ["ours"]
-
-
 @pytest.mark.parametrize(("keeps_count", "expected"), [(True, []), (False, ["ours"])])
 def test_other_work_does_not_inherit_the_count_of_another_sets_pruned_schedule(site, keeps_count, expected):
     theirs, ours = (hourly("migrate", program, max_runs=1) for program in ("theirs", "ours"))
@@ -97,15 +86,6 @@ def test_other_work_does_not_inherit_the_count_of_another_sets_pruned_schedule(s
         site.follow(refusal, "delete")
     site.deploy(file=[ours], options=SHOP)
     assert run_hour(site, 2) == expected
-
-
-def test_on_a_held_cluster_an_apply_must_name_the_set_whose_target_it_edits(site):
-    site.live.version = LOWEST_RUNNING_VERSION
-    fixed = hourly("cleanup", "fix")
-    site.deploy(code=[hourly("cleanup")], options=SHOP)
-    assert "with --set shop and without --prune" in site.refused(file=[fixed], options="")
-    site.deploy(file=[fixed], options="--set shop")
-    assert run_hour(site, 1) == ["fix"]
 
 
 @pytest.mark.parametrize("query", [{"source": "client"}, {}])
@@ -229,12 +209,9 @@ def test_a_copy_that_is_deployed_with_its_own_credential_gives_no_warning(site):
     assert run_hour(site, 1) == ["pay", "pay-v2"]
 
 
-@pytest.mark.parametrize("query", [{"source": "client"}, {"source": "file", "set": "shop"}])
-def test_renaming_a_schedule_that_was_taken_over_and_retimed_gives_a_warning(site, query):
-    if "set" not in query:
-        site.live.version = LOWEST_RUNNING_VERSION  # later, an edit by name takes nothing over
+def test_renaming_a_schedule_that_was_taken_over_and_retimed_gives_a_warning(site):
     site.deploy(code=[hourly("old", "pay")], options=SHOP)
-    site.send(hourly("old", "pay", cron="30 * * * *"), **query)
+    site.send(hourly("old", "pay", cron="30 * * * *"), source="file", set="shop")
     site.follow(site.deploy(code=[hourly("new", "pay")], options=SHOP), "delete")
     assert run_hour(site, 1) == ["pay"]
 

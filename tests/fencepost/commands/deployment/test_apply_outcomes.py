@@ -2,7 +2,6 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.occurrences import at
 
@@ -84,14 +83,6 @@ def test_a_repeat_that_once_skips_is_not_refused(site, has_failed):
     assert payments(site, 7, 32) == 2
 
 
-@pytest.mark.parametrize(("declared", "status"), [({}, 0), ({"idempotent": False}, 1)])
-def test_a_held_cluster_refuses_only_for_declared_work_and_strict_still_covers_the_rest(site, declared, status):
-    site.live.version = LOWEST_RUNNING_VERSION
-    begin(site, listed(6, 30, **declared), until=6)
-    assert "will run again" in site.refused(STRICT, file=[listed(7, 31, **declared)])
-    assert "will run again" in site.deploy(file=[listed(7, 31, **declared)], options=PLAIN, status=status)
-
-
 @pytest.mark.parametrize("fix", [{"idempotent": True}, {"after": "nightly"}])
 def test_each_fix_for_more_runs_is_accepted(site, fix):
     payout = hourly("payout", "pay", after="load")
@@ -113,10 +104,8 @@ def test_the_same_task_with_other_arguments_is_another_tenants(site):
     assert site.names() == {"eu", "us"}
 
 
-@pytest.mark.parametrize("version", [LOWEST_RUNNING_VERSION, None])
 @pytest.mark.parametrize("edit", [{}, {"cron": "0 18 * * *"}, {"command": {"argv": ["pay", "--v2"]}}])
-def test_an_unchanged_once_id_proves_a_rename_and_its_rollback(site, edit, version):
-    site.live.version = version or site.live.version
+def test_an_unchanged_once_id_proves_a_rename_and_its_rollback(site, edit):
     begin(site, daily(6, "payday", **ONCE), until=12)
     schedule_id = site.row("payday").schedule_id
     output = site.deploy(file=[daily(6, "weekly", **ONCE | edit)], options=STRICT)

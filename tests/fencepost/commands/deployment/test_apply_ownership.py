@@ -13,7 +13,6 @@ import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.process.dev.schedule_follower import ScheduleFollower
-from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, VERSION
 from fencepost.runner.management.deployment.checks import omissions
 from fencepost.schedules.schedule_set import load_schedule_files
 from tests.support import incident, management
@@ -253,7 +252,7 @@ def test_a_schedule_belongs_to_the_module_whose_import_declares_it(site, monkeyp
 
 
 @pytest.mark.parametrize("options", ["", "--set shop"])
-@pytest.mark.parametrize("editor", ["put_schedule", "standard input", "0.11.0"])
+@pytest.mark.parametrize("editor", ["put_schedule", "standard input", "HTTP without sources"])
 def test_an_edit_by_name_keeps_the_owner_and_omits_nothing(site, monkeypatch, options, editor):
     apply(site, options, jobs=[A, B, ELSEWHERE])
     before = owners(site)
@@ -293,17 +292,15 @@ def test_an_edit_by_name_cannot_prune(site, monkeypatch):
     apply(site, jobs=[A, B])
     for options in (PRUNE, f"{PRUNE} --force", f"{PRUNE} -f {site.folder / 'jobs.toml'}"):
         assert "add --set NAME" in pipe(site, monkeypatch, toml_file([C]), options, status=1)
-    assert "before 0.12.0" in site.send(A, source="file", prune="true")["detail"]
+    assert "add --set NAME" in site.send(A, source="file", prune="true")["detail"]
     assert site.names() == {"a", "b"}
 
 
 @pytest.fixture
 def upgraded(site):
-    """A cluster in which one file without a set was applied at the previous cluster version."""
-    site.live.version = LOWEST_RUNNING_VERSION
-    apply(site, jobs=[A, B, C])
+    """A cluster in which one file without a set was applied without its name, as before cluster version 12."""
+    site.send(A, B, C, source="file")
     site.send(hourly("put"), source="client")
-    site.live.version = VERSION
     return site
 
 
@@ -327,7 +324,7 @@ def test_pruning_does_not_silently_leave_an_unadopted_schedule(upgraded, choice)
     assert next_commands(upgraded) == (["a", "put"] if choice == "delete" else ["a", "b", "c", "put"])
 
 
-def test_only_what_the_previous_release_pruned_must_be_adopted(upgraded):
+def test_only_what_an_older_release_pruned_must_be_adopted(upgraded):
     upgraded.send(hourly("code"), source="code")
     upgraded.send(rule("pager"), source="file")
     message = apply(upgraded, PRUNE, jobs=[A, B, C], status=1)
@@ -338,24 +335,11 @@ def test_only_what_the_previous_release_pruned_must_be_adopted(upgraded):
 
 @pytest.mark.parametrize("is_piped", [False, True])
 def test_the_rollback_of_a_rename_from_before_the_upgrade_makes_no_copy(site, monkeypatch, is_piped):
-    site.live.version = LOWEST_RUNNING_VERSION
-    apply(site, jobs=[A])
-    apply(site, jobs=[hourly("b", "a", renamed_from="a")])
-    site.live.version = VERSION
+    site.send(A, source="file")
+    site.send(hourly("b", "a", renamed_from="a"), source="file")
     older = [hourly("a", "older")]
     message = pipe(site, monkeypatch, toml_file(older), status=1) if is_piped else apply(site, jobs=older, status=1)
     assert 'add renamed_from = "b"' in message
-
-
-def test_a_held_cluster_records_no_file_and_prunes_no_client(site):
-    site.live.version = LOWEST_RUNNING_VERSION
-    site.send(hourly("put"), source="client")
-    apply(site, one=[A])
-    apply(site, one=[B])
-    apply(site, PRUNE, two=[C])
-    assert owners(site) == {"c": None, "put": None}
-    apply(site, "--set shop", shop=[A, B])
-    apply(site, "--set shop", shop=[A], status=1)
 
 
 def test_up_pauses_what_it_omits_and_is_not_refused_once_that_is_enabled(site):

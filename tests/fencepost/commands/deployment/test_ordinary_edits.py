@@ -119,13 +119,6 @@ def test_the_day_that_a_replaced_upstream_leaves_out_is_outstanding_for_its_depe
     assert (site.launched["pay"], outstanding(site)) == ([10, 2 * DAY + 4, DAY + 4], [])
 
 
-def test_a_replacement_records_nothing_at_cluster_version_11(site):
-    site.live.version = site.owner.node.cluster_version = 11
-    begin(site, [job(required=True)], 7)
-    assert "a period is left out" in site.deploy(file=[job(4, "new", required=True), UNRELATED])
-    assert outstanding(site) == []
-
-
 def test_rolling_back_a_replacement_reports_no_gap_on_a_day_that_has_run(site):
     begin(site, [job()], 13)
     deploy(site, Edit([job(16, "new")], "--prune"))

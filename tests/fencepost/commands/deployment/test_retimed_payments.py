@@ -7,9 +7,12 @@ from functools import partial
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.deployment.served_periods import MAX_PERIODS
 from fencepost.runner.checkpoint.tables.deployment.surplus import MAX_FORMER_IDS
+from fencepost.runner.management.deployment.checks import retiming
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import NOW_MS
 from tests.support.occurrences import FIXED, HOUR_MS, at, hour_of
@@ -75,21 +78,23 @@ def test_a_later_time_does_not_pay_again(paid, moved, route):
     assert (skipped_repeats(paid), outstanding(paid)) == (surplus(7), [])
 
 
-@pytest.mark.parametrize(("version", "hours", "skipped"), [(11, [6, 7, 31], ()), (12, [6, 31], (7,))])
-def test_work_that_declares_nothing_is_protected_from_version_12(site, version, hours, skipped):
-    site.live.version = site.owner.node.cluster_version = version
+def test_work_that_declares_nothing_is_protected(site):
     site.deploy(file=[hourly("tick", "pay", cron="0 6 * * *")])
     site.advance(6, 6.1, work=True)
-    assert ("will skip" in site.deploy(file=[hourly("tick", "pay", cron="0 7 * * *")])) == bool(skipped)
-    assert (paid_until(site, 31), skipped_repeats(site)) == (hours, surplus(*skipped))
+    assert "will skip" in site.deploy(file=[hourly("tick", "pay", cron="0 7 * * *")])
+    assert (paid_until(site, 31), skipped_repeats(site)) == ([6, 31], surplus(7))
 
 
-def test_the_upgrade_does_not_skip_undeclared_work_that_was_retimed_before_it(site):
-    site.live.version = site.owner.node.cluster_version = 11
+def test_the_upgrade_does_not_skip_undeclared_work_that_was_retimed_before_it(site, monkeypatch):
+    def as_of_version_11(*arguments, find=retiming._find_surplus):
+        periods, finding = find(*arguments)
+        return tuple(replace(each, guards_undeclared=UNSET) for each in periods), finding
+
+    monkeypatch.setattr(retiming, "_find_surplus", as_of_version_11)
     for hour in (6, 7):
         site.deploy(file=[hourly("load", cron=f"0 {hour} * * *"), payout()])
         site.advance(6 + (hour - 6) / 2, work=True)
-    site.live.version = site.owner.node.cluster_version = 12
+    monkeypatch.undo()
     assert (paid_until(site, 8), site.launched["load"]) == ([6], [6, 7])
 
 

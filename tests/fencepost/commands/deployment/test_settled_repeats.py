@@ -53,14 +53,6 @@ def test_moving_a_plain_daily_schedule_to_a_later_time_needs_nobody(site):
     assert (outstanding(site), paid_until(site, 42)) == ([], [6, 42])
 
 
-def test_at_cluster_version_11_the_skip_is_outstanding(site):
-    site.live.version = site.owner.node.cluster_version = 11
-    site.send(payment(6))
-    site.advance(6, work=True)
-    assert predicts_page(site, payment(7))
-    assert (paid_until(site, 8), outstanding(site)) == ([6], surplus(7))
-
-
 @pytest.mark.parametrize("required", [True, False])
 def test_other_work_is_outstanding_until_it_is_triggered(site, required):
     site.send(plain(6, required=required))

@@ -15,7 +15,7 @@ from tests.fencepost.commands.deployment.test_retimed_dates import BERLIN, NEW_Y
 )
 def test_a_run_is_not_said_to_be_replaced_by_one_at_the_same_time(tmp_path, old, time, new, instant):
     bank = Bank(tmp_path)
-    bank.live.version = bank.owner.node.cluster_version = 11  # later, the day becomes outstanding instead
-    warning = edit(bank, old, time, new)
+    optional = {"required": False}  # a required day becomes outstanding instead
+    warning = edit(bank, old | optional, time, new | optional)
     assert (f"the run at {instant} keeps its time" in warning, warning.count(instant)) == (True, 1)
     assert ("fencepost trigger" in warning) == ("Do so now" in warning)

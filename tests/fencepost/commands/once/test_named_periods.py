@@ -221,14 +221,6 @@ async def test_a_forced_trigger_that_is_committed_after_a_freeze_never_runs_the_
     assert site.live.commit(op).reason == "stale_plan"
 
 
-async def test_cluster_version_11_refuses_a_named_period():
-    site = await site_with(schedule(**DAILY))
-    site.live.version = 11
-    assert decoded(await site.send("/v1/trigger", tomorrow(site)))["code"] == "upgrade_pending"
-    resolved = await site.send("/v1/resolve/period", tomorrow(site) | {"outcome": "done"})
-    assert decoded(resolved)["code"] == "upgrade_pending"
-
-
 def resolve(shop, period, outcome="done", name="pay", *, is_refused=False):
     shop.client.advance("1s")
     return shop.cli(f"resolve shop/{name} --period {period} --{outcome} --because transfer", is_refused=is_refused)

@@ -8,9 +8,8 @@ from contextlib import closing
 import pytest
 
 import fencepost
-from fencepost.provisioning.restore import _advise_on_early_work
+from fencepost.provisioning.restore import _EARLY_WORK
 from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
-from fencepost.testing.memory_voter import MemoryNode
 from tests.fencepost.commands.once.test_once_payments import PLAIN, Bank, payment
 from tests.support.once_shop import DOCS, PARAMS, OnceShop
 
@@ -36,11 +35,6 @@ def commands_in(text):
     return re.findall(r"`fencepost ((?:rerun|backfill|trigger|delete) [^`]+)`", text)
 
 
-def hold_at_version_11(monkeypatch):
-    monkeypatch.setattr(MemoryNode, "cluster_version", 11)
-    monkeypatch.setattr("fencepost.testing.memory_voter.VERSION", 11)
-
-
 def failed_on_12_april(**settings):
     """Return a shop that has paid March, and the ID of April's failed run."""
     shop = OnceShop(cron="0 9 12 * *", **MONTHLY | settings)
@@ -51,11 +45,8 @@ def failed_on_12_april(**settings):
     return shop, failed.run_id
 
 
-@pytest.mark.parametrize("version", [11, 12])
 @pytest.mark.parametrize("required", [True, False])
-def test_after_a_failure_and_a_correction_the_refusal_prints_the_rerun(monkeypatch, required, version):
-    if version == 11:
-        hold_at_version_11(monkeypatch)
+def test_after_a_failure_and_a_correction_the_refusal_prints_the_rerun(required):
     shop, failed = failed_on_12_april(required=required)
     shop.edit(**CORRECTED)
     refusal = shop.refused()
@@ -83,14 +74,6 @@ def test_a_forced_success_settles_the_failure_whose_rerun_then_needs_an_override
     assert shop.paid_until(APRIL + 13) == [11, APRIL + 12]
     shop.cli(f"rerun {failed} --current --succeeded")
     assert shop.paid_until(APRIL + 14) == [11, APRIL + 12, APRIL + 12]
-
-
-def test_at_version_11_a_forced_success_settles_nothing(monkeypatch):
-    hold_at_version_11(monkeypatch)
-    shop, _ = failed_on_12_april()
-    shop.cli(FORCE)
-    shop.go_to(APRIL + 12, 13)
-    assert len(shop.outstanding()) == 1
 
 
 def test_a_forced_success_withdraws_the_rerun_that_waits_behind_it():
@@ -233,15 +216,6 @@ def test_parameters_with_their_default_values_need_no_period():
     assert (shop.paid_until(0), shop.outstanding()) == ([0], [])
 
 
-def test_at_version_11_no_refusal_advises_naming_the_period(monkeypatch):
-    hold_at_version_11(monkeypatch)
-    shop = rent_from_10_april()
-    refusal = shop.refused()
-    assert ("shifted into" in refusal, "--period" in refusal) == (True, False)
-    refusal = OnceShop().refused("trigger shop/pay --param dry_run=true")
-    assert ("would take" in refusal, "--period" in refusal) == (True, False)
-
-
 def test_a_failure_after_a_change_of_hour_does_not_suspect_another_run():
     shop = OnceShop(cron="0 9 12 * *", **MONTHLY)
     shop.go_to(APRIL + 10, 12)
@@ -310,12 +284,6 @@ def test_that_backfill_runs_nothing_once_the_former_time_has_paid():
     assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([24, APRIL + 25], [])
 
 
-def test_at_version_11_no_plain_backfill_is_offered_that_would_run_nothing(monkeypatch):
-    hold_at_version_11(monkeypatch)
-    (item,) = items(shifted_into_the_past())
-    assert "action" not in item
-
-
 def yearly(name="payout", once_id="annual"):
     return payment("0 9 15 5 *", name=name, once={"id": once_id, "per": "year"}, command={"argv": ["pay", "year"]})
 
@@ -338,8 +306,7 @@ def test_a_change_to_yearly_does_not_warn_if_the_next_charge_has_its_own_year(tm
     assert "afresh" not in bank.deploy(file=[yearly()], options=PLAIN)
 
 
-@pytest.mark.parametrize("version", [11, 12])
-def test_the_step_that_a_restore_prints_keeps_a_lost_early_payment_from_being_repeated(tmp_path, version):
+def test_the_step_that_a_restore_prints_keeps_a_lost_early_payment_from_being_repeated(tmp_path):
     bank = Bank(tmp_path)
     bank.start_with([payment("0 9 25 * *", "month")], "01-10T12:00")
     with closing(sqlite3.connect(":memory:")) as backup:
@@ -349,11 +316,9 @@ def test_the_step_that_a_restore_prints_keeps_a_lost_early_payment_from_being_re
         backup.backup(bank.db)
     restore(bank.db, Restore(2, bank.clock.now_ms, "olga", "the voters are gone", freeze=True))
     bank.live.machine.clear_caches()
-    command = re.search(r"`fencepost ([^`]+)`", _advise_on_early_work(version))[1]
-    assert (
-        ("--period" in command) == (version == 12) == (command in (DOCS / "incidents/disaster-recovery.md").read_text())
-    )
-    values = {"NAME": "demo/payout", "PERIOD": "2026-01", "TEXT": "paid", "TIME": "2026-01-26T00:00:00Z"}
+    command = re.search(r"`fencepost ([^`]+)`", _EARLY_WORK)[1]
+    assert command in (DOCS / "incidents/disaster-recovery.md").read_text()
+    values = {"NAME": "demo/payout", "PERIOD": "2026-01", "TEXT": "paid"}
     bank.cli(" ".join(values.get(word, word) for word in command.split()))
     bank.cli("unfreeze")
     bank.run_until("01-27T12:00")

@@ -144,10 +144,9 @@ async def test_a_search_that_stops_early_says_so():
 
 async def test_a_failed_manual_run_does_not_hide_a_retiming():
     site = await site_with(daily())
-    site.live.version = site.voter.node.cluster_version = 11  # so that the new time runs
     site.fail(site.due(DUE))
     await Bank(site).run_manually("fails")
-    await site.apply(daily(hour=9))
+    await site.apply(daily(hour=9) | {"idempotent": True})  # so that the new time runs
     site.succeed(site.due(9 * 60))
     (item,) = await site.items()
     assert {"other_run", "retimed", "attempt_failed"} <= {each["code"] for each in item["reasons"]}

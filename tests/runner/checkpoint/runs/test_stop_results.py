@@ -6,7 +6,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.runner.admission.operations import report_op
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
@@ -59,7 +58,7 @@ class Scenario:
     def report(self, rewrite=lambda report: report):
         """Deliver the row's reports as the owner does; return the run's state and reason."""
         for report in pending_reports(self.row):
-            self.result = self.driver.do(report_op("w1", rewrite(report), VERSION))
+            self.result = self.driver.do(report_op("w1", rewrite(report)))
             assert self.result.kind in {"recorded", "evidence"}
         return self.status
 

@@ -5,7 +5,6 @@ import asyncio
 import msgspec
 from msgspec import UNSET
 
-from fencepost.conditions import find_conditions
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete
 from fencepost.worker.protocol.declarations import Declarations
 from tests.runner.management.alerts.test_condition_monitor import fail_over, scenario
@@ -97,12 +96,3 @@ async def test_invalid_names_neither_stop_the_worker_nor_reach_a_page(one, worke
     await worker.poll()
     (message,) = messages(one)
     assert "demo/??channel?, demo/t0" in message
-
-
-@scenario
-async def test_a_held_cluster_raises_no_condition_that_the_previous_release_lacks(one, worker):
-    declare(worker, "demo/digest")
-    await worker.poll()
-    current = msgspec.structs.replace(status(one), refused_definitions=["up.toml"])
-    assert {each.name for each in find_conditions(current)} == {"never_applied", "definitions_refused"}
-    assert find_conditions(msgspec.structs.replace(current, cluster_version=11)) == []

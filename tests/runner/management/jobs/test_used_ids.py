@@ -100,7 +100,7 @@ async def test_work_that_was_done_by_hand_is_remembered(shop):
 
 
 async def test_cluster_version_11_remembers_nothing(shop):
-    shop.live.version = 11
+    shop.live.old_rules = 11
     await run_and_remove(shop)
     assert shop.db.execute("SELECT used_ids, forgotten_ids_ms FROM stored").fetchall() == [(None, None)]
     assert await shop.submit(JOB) == "created"

@@ -4,17 +4,17 @@ import pytest
 from msgspec import convert
 
 from fencepost.models.definitions import ScheduleBody
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables.dependants.required_chains import stopped_work
 from fencepost.runner.checkpoint.tables.slices import batches
 from fencepost.runner.management.api.outstanding.late_search import MAX_OLD_RUNS
+from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
+from fencepost.runner.management.deployment import review
 from fencepost.worker.protocol import CannotTell
 from tests.support.required import BANK, DAY_MS, Site, attest, site_with
 
-VERSION = Feature.REQUIRED_BY_DEFAULT.since
 DAILY = {"cron": "0 6 * * *"}
 HOURLY = {"cron": "0 * * * *"}
 JOB = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "retention_s": 3_600}
@@ -24,10 +24,11 @@ def plain(name="payout", **settings):
     return {"namespace": "demo", "name": name, "command": {"argv": [name]}, **settings}
 
 
-def older_site():
-    site = Site()
-    site.live.version = VERSION - 1
-    return site
+def older_site(monkeypatch):
+    """Return a site that stores no default, as before cluster version 12, until the patches are undone."""
+    monkeypatch.setattr(review, "with_required_defaults", lambda _db, op, _plan: op)
+    monkeypatch.setattr(Management, "with_cluster_settings", lambda _, op: op)
+    return Site()
 
 
 async def required_names(site):
@@ -115,25 +116,12 @@ async def test_show_prints_the_default_beside_the_definition():
     assert lines == [["# required: yes, by default"], ["# required: no, by default"], ["required = false"]]
 
 
-async def test_a_held_cluster_stores_neither_the_default_nor_an_opt_out():
-    site = older_site()
-    schedules = plain(**DAILY), plain("sweep", **DAILY, required=False)
-    await site.apply(*schedules)
-    assert outcomes(await site.apply(*schedules)) == ["unchanged", "unchanged"]
-    for job in (JOB, JOB | {"id": "k", "required": False}):
-        site.fail((await site.post("/v1/jobs", job))["run_id"])
-    (batched,) = (await site.post("/v1/jobs/batch", {"jobs": [JOB | {"id": "m"}]}))["results"]
-    assert "problem" not in batched
-    assert [spec for (spec,) in site.db.execute("SELECT spec FROM schedules") if b"required" in spec] == []
-    assert await site.items() == []
-
-
-async def test_the_first_apply_after_the_upgrade_changes_only_the_future():
-    site = older_site()
+async def test_the_first_apply_after_the_upgrade_changes_only_the_future(monkeypatch):
+    site = older_site(monkeypatch)
     schedules = plain(every_s=86_400, origin=site.at(1)), plain("receipt", after="payout")
     await site.apply(*schedules)
     site.fail(site.due(1))
-    site.live.version = VERSION
+    monkeypatch.undo()
     assert await required_names(site) == []
     runs_before = site.run_ids()
     result = await site.post("/v1/apply", {"schedules": schedules}, strict="true")
@@ -146,20 +134,20 @@ async def test_the_first_apply_after_the_upgrade_changes_only_the_future():
     assert sorted(await site.summary()) == [("payout", 1_441, 1, "exit"), ("receipt", 1_441, 1, "not_succeeded")]
 
 
-async def test_a_newer_dependant_follows_an_upstream_that_has_no_stored_default():
-    site = older_site()
+async def test_a_newer_dependant_follows_an_upstream_that_has_no_stored_default(monkeypatch):
+    site = older_site(monkeypatch)
     await site.apply(plain("load", **DAILY))
-    site.live.version = VERSION
+    monkeypatch.undo()
     await site.apply(plain(after="load"))
     assert await required_names(site) == ["payout"]
     await site.post("/v1/apply", {"schedules": [plain("load", **HOURLY)]}, force="true")
     assert await required_names(site) == []
 
 
-async def test_a_job_from_before_the_upgrade_finds_itself_without_a_warning():
-    site = older_site()
+async def test_a_job_from_before_the_upgrade_finds_itself_without_a_warning(monkeypatch):
+    site = older_site(monkeypatch)
     first = await site.post("/v1/jobs", JOB)
-    site.live.version = VERSION
+    monkeypatch.undo()
     assert await site.post("/v1/jobs", JOB) == first | {"created": False}
 
 
@@ -257,13 +245,6 @@ async def test_a_restore_lists_the_paused_work_that_is_required_by_default():
 async def test_an_excluded_date_of_weekly_work_is_noted(declared, is_noted):
     result = await Site().apply(plain(cron="0 6 * * fri", exclude=["2026-12-25"], **declared))
     assert ("it has no run on 2026-12-25" in str(result)) is is_noted
-
-
-async def test_status_lists_the_killed_processes_of_an_older_worker():
-    site = await site_with(plain(every_s=86_400, origin=Site().at(1)))
-    run_id = site.launch(site.due(1))
-    site.report(run_id, succeeded=True, reason=None, exit_code=0, ended_ms=site.clock.now_ms, killed_processes=1)
-    assert [each["run_id"] for each in (await site.get("/v1/status"))["killed_processes"]] == [run_id]
 
 
 async def late_names(site, after_ms):

@@ -11,7 +11,7 @@ from tests.support.step_meter import metering
 
 async def costs_of_reads(healthy):
     """Return the work of each read with a pause and killed processes, and then during a long freeze."""
-    site = await large_site(healthy=healthy, paused=1, killed=1, failed=1, late=1, unplanned=1)
+    site = await large_site(healthy=healthy, paused=1, failed=1, late=1, unplanned=1)
     async with console((site.voter, site.follower)) as browser:
         await browser.sign_in()
 
@@ -32,7 +32,7 @@ async def costs_of_reads(healthy):
         site.clock.now_ms += 2 * DAY_MS
         status = await site.get("/v1/status")  # reads every calendar, once for the whole freeze
         assert [each["name"] for each in status["late"]] == ["late-000000", "unplanned-000000"]
-        assert [len(status[each]) for each in ("paused", "killed_processes", "troubled")] == [1, 1, 1]
+        assert [len(status[each]) for each in ("paused", "troubled")] == [1, 1]
         return costs + [each async for each in measure()]
 
 

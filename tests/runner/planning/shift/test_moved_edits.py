@@ -226,18 +226,6 @@ async def test_a_removal_in_a_pause_leaves_an_early_payday_outstanding(is_delete
     assert is_deleted or payroll.outstanding("payslips") == {"01-25": "not_succeeded"}
 
 
-async def test_a_pause_loses_no_payday_at_the_previous_cluster_version():
-    payroll = Payroll()
-    payroll.live.version, payroll.clock.now_ms = 11, ms("01-22")
-    await payroll.edit(shift=PREVIOUS)
-    await payroll.change("disable")
-    await payroll.edit(command={"argv": ["fixed"]})
-    assert "pause_start" not in payroll.row().moves
-    payroll.live_until("01-24")
-    await payroll.change("enable")
-    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "missed_window"})
-
-
 @pytest.mark.parametrize("catch_up", [False, True])
 @pytest.mark.parametrize("edit", [closed(), {"shift": None}])
 async def test_a_payday_that_an_edit_moves_out_of_a_pause_is_paid(catch_up, edit):

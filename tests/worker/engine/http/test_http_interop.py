@@ -20,7 +20,7 @@ from fencepost.worker.engine.http.remote import RemoteEngine, RemoteJob
 from fencepost.worker.engine.http.remote_response import EngineResponse, parse_status
 from fencepost.worker.engine.http.webhook_request import build_request
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.protocol.targets import extensions_of
+from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION, extensions_of
 from tests.support.clock import VirtualClock, simulate
 from tests.support.receiver import delivery_claim, receiver, run_delivery, webhook_engine, write_secret
 from tests.support.remote_engines import remote_claim, remote_engine
@@ -67,7 +67,7 @@ def webhook_spec(folder, keys):
 @pytest.mark.parametrize(("method", "needs"), [("POST", set()), ("GET", {"webhook.method"})])
 def test_only_a_method_other_than_post_needs_upgraded_workers(tmp_path, method, needs):
     spec = webhook_spec(tmp_path, f'method = "{method}"')
-    assert extensions_of(spec.target) == needs
+    assert extensions_of(spec.target) == {IDEMPOTENT_EXTENSION, *needs}
 
 
 @pytest.mark.parametrize(("keys", "error"), [('method = "GET", body = "x"', "no body"), ('method = "get"', "GET")])

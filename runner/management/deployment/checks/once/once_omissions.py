@@ -22,7 +22,6 @@ from fencepost.runner.calendar.omitted_periods import (
 from fencepost.runner.calendar.periods import Unit, unit_of
 from fencepost.runner.checkpoint.apply.once.omissions import MAX_STORED
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -52,8 +51,6 @@ class OmissionReview(NamedTuple):
 
 def with_unrecorded_gaps(findings: Sequence[Finding], commit: Commit) -> set[str]:
     """Return the schedules that a commit would now leave with work that has neither a run nor a skip."""
-    if not commit.has(Feature.SETTLED_REPEATS):
-        return set()
     current = (each for each in findings if each.recorded is None or each.recorded.holds_at(commit.now_ms))
     return {each.schedule for each in current if _is_unrecorded_gap(each)}
 
@@ -63,8 +60,6 @@ def with_unchecked_gaps(context: Context, findings: Sequence[Finding]) -> set[st
 
     Those are the schedules that return, and those whose `start` has passed but may still remove this period's time.
     """
-    if not context.commit.has(Feature.SETTLED_REPEATS):
-        return set()
     with_known_gaps = {each.schedule for each in findings if each.code in _GAPS}
     found = set()
     for spec in context.op.schedules:
@@ -91,8 +86,7 @@ def check_omissions(edit: OnceEdit, reported: Sequence[Finding], commit: Commit)
     """
     if isinstance(edit.spec.trigger, After):
         return OmissionReview(reported)  # the edits of its chain's first schedule are checked instead
-    if commit.has(Feature.SETTLED_REPEATS):
-        edit = _without_unshifted(edit, commit.head)
+    edit = _without_unshifted(edit, commit.head)
     kept = list(_still_omitted(edit))
     periods = list(kept)
     findings = list(reported)
@@ -105,7 +99,7 @@ def check_omissions(edit: OnceEdit, reported: Sequence[Finding], commit: Commit)
             findings += _warn(edit, former, found[:_CANDIDATES], tuple(findings))
             break
     periods.sort(key=lambda each: each.omission.at_ms)
-    if edit.is_required and len(periods) > MAX_STORED and commit.has(Feature.SETTLED_REPEATS):
+    if edit.is_required and len(periods) > MAX_STORED:
         facts = {"limit": str(MAX_STORED), "first": str(periods[MAX_STORED].dates.first)}
         findings.append(Finding(Code.UNRECORDED_PERIODS, edit.spec.qualified_name, facts))
     omitted = [replace(_to_store(edit, each), is_kept=edit.is_required or each in kept) for each in periods]

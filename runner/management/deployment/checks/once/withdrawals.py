@@ -10,7 +10,6 @@ from fencepost.runner.calendar.retiming import Dated, dated_in
 from fencepost.runner.calendar.shifting import moved_ms
 from fencepost.runner.checkpoint.apply.deployment.retimed_skips import is_left_out
 from fencepost.runner.checkpoint.apply.once.local_days import offset_of_left_out_s
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Withdrawal
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -29,7 +28,7 @@ _MAX_SEARCHED: Final = 4
 def find_withdrawals(context: Context, spec: ScheduleSpec) -> list[Withdrawal]:
     """Return the items to withdraw. Each needs an occurrence of its own, which only the new definition has."""
     commit, row = context.commit, context.plan.live_row(spec)
-    if row is None or not row.has_kept_work or not commit.has(Feature.SETTLED_REPEATS):
+    if row is None or not row.has_kept_work:
         return []
     if spec.shadow or (spec.max_runs is not None and row.planned_runs >= spec.max_runs) or context.is_unchanged(spec):
         return []
