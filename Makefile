@@ -37,10 +37,10 @@ help:
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
 	@echo "make wheel              Build the sdist, and a wheel from it, in dist/"
-	@echo "make deb                Build a Debian package in dist/"
-	@echo "make dist               Build a release in dist/: sdist, wheel, Debian package, chart, manual and checksums (debhelper, helm)"
+	@echo "make deb                Build a Debian package in dist/ (debhelper, micromamba)"
+	@echo "make dist               Build a release in dist/: sdist, wheel, Debian package, chart, manual and checksums (debhelper, micromamba, helm)"
 	@echo "make test-dist          Install the wheel in dist/ outside the checkout, and run the README's examples"
-	@echo "make image              Build and test the container image without a registry (root, buildah, mmdebstrap; BUILD_FLAGS=...)"
+	@echo "make image              Build and test the container image without a registry (root, buildah, mmdebstrap, micromamba; BUILD_FLAGS=...)"
 	@echo "make search             Check every interleaving within small bounds (WALK=name, or WALK=--large for hours)"
 	@echo "make simulate           Simulate the whole product under faults (SEEDS=1000 FIRST=0)"
 	@echo "make simulate-cluster   Simulate the Raft layer under faults (SEEDS=1000 FIRST=0)"
@@ -212,7 +212,8 @@ deb: wheel
 	@cp -r deploy/debian deploy/systemd CHANGELOG.md requirements.lock dist/*.whl build/deb/fencepost
 	@$(VENV)/bin/python deploy/manual/bundle.py build/deb/fencepost/docs
 	@cd build/deb/fencepost && sha256sum *.whl | sed 's|\(.*\)  \(.*\)|fencepost[mcp] @ file://$(CURDIR)/build/deb/fencepost/\2 --hash=sha256:\1|' > program.txt
-	@cd build/deb/fencepost && PIP="$(CURDIR)/$(VENV)/bin/python $(CURDIR)/build/deb/pip/pip" dpkg-buildpackage --build=binary --no-sign --no-check-builddeps
+	@cd build/deb/fencepost && PIP="$(CURDIR)/$(VENV)/bin/python $(CURDIR)/build/deb/pip/pip" \
+	  BUNDLE_PYTHON="$(CURDIR)/$(VENV)/bin/python $(CURDIR)/deploy/interpreter/bundle.py" dpkg-buildpackage --build=binary --no-sign --no-check-builddeps
 	@mv build/deb/*.deb dist
 	@ls dist/*.deb
 

@@ -23,22 +23,22 @@ jobs:
     timeout-minutes: 45
     permissions:
       contents: read
-    container: debian:12 # the Debian package works only with the Python that built it
+    container: debian:12 # the oldest Debian that the package supports
     steps:
       - name: Install the build tools
         run: |
           apt-get update -qq
-          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates debhelper git make python3-venv
+          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates debhelper git make
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - name: Check that the tag matches the version
-        run: python3 deploy/release/check_tag.py "$GITHUB_REF_NAME"
-      - uses: mamba-org/setup-micromamba@v3
+      - uses: mamba-org/setup-micromamba@v3 # `make deb` needs it too
         with:
           init-shell: none
       - name: Install the project's Python
         run: .ci/install --build-tools
+      - name: Check that the tag matches the version
+        run: '"$(.ci/python)" deploy/release/check_tag.py "$GITHUB_REF_NAME"'
       - name: Install Helm
         run: micromamba create --yes --quiet --prefix /opt/helm --override-channels --channel conda-forge kubernetes-helm=4
       - run: make dist PYTHON="$(.ci/python)" HELM=/opt/helm/bin/helm

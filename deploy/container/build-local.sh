@@ -1,19 +1,25 @@
 #!/usr/bin/env bash
-# Build and smoke-test the image without an image registry: `make image`. Needs root, mmdebstrap and buildah.
-# Arguments go to `buildah build`; --base-only stops after the base image, localhost/fencepost-base.
+# Build and smoke-test the image without an image registry: `make image`. Needs root, mmdebstrap, micromamba
+# and buildah. Arguments go to `buildah build`; --base-only stops after the base image, localhost/fencepost-base.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export BUILDAH_ISOLATION="${BUILDAH_ISOLATION:-chroot}"
 containers=()
 trap '[ ${#containers[@]} = 0 ] || buildah rm "${containers[@]}" >/dev/null' EXIT
 
-if [ ! -f build/image-base.tar ]; then
+# The base is Debian 12 with conda-forge's Python. It is kept until either of these scripts or the version changes.
+base=build/image-base.tar
+if [ ! -f $base ] || [ -n "$(find deploy/container/build-local.sh deploy/interpreter/bundle.py .python-version -newer $base)" ]; then
   mkdir -p build
-  mmdebstrap --variant=essential --include=python3-pip,python3-venv,passwd bookworm build/image-base.new.tar
-  mv build/image-base.new.tar build/image-base.tar
+  mmdebstrap --variant=essential --include=ca-certificates,libstdc++6,netbase,passwd,tzdata \
+    --customize-hook='.venv/bin/python deploy/interpreter/bundle.py "$1" /opt/python' \
+    --customize-hook='chroot "$1" /opt/python/bin/python3 -m compileall -q -j 0 --invalidation-mode timestamp /opt/python/lib' \
+    --customize-hook='ln -s /opt/python/bin/python3 "$1/usr/local/bin"' \
+    bookworm build/image-base.new.tar
+  mv build/image-base.new.tar $base
 fi
 containers+=("$(buildah from scratch)")
-buildah add --quiet "${containers[0]}" build/image-base.tar /
+buildah add --quiet "${containers[0]}" $base /
 buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin "${containers[0]}"
 buildah commit --quiet "${containers[0]}" localhost/fencepost-base
 [ "${1:-}" != --base-only ] || exit 0
@@ -24,6 +30,7 @@ buildah build --pull-never --build-arg BASE=localhost/fencepost-base --tag local
 containers+=("$(buildah from --pull-never localhost/fencepost)")
 buildah run "${containers[1]}" -- sh -ec '
   test "$(id -u)" = 7100
+  python3 -c "import ssl, zoneinfo; assert ssl.create_default_context().get_ca_certs(); zoneinfo.ZoneInfo(\"Asia/Tokyo\")"
   cd "$(mktemp -d)"
   fencepost init cluster --voters 1 --host node1=127.0.0.1 --base-port 9100
   export FENCEPOST_CONFIG=cluster/operator.toml

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.debian_hosts import MISSING, ROOT, Host, running_host
+from tests.support.debian_hosts import MISSING, PYTHON_PREFIX, ROOT, Host, running_host
 from tests.support.manual import broken_links
 from tests.support.processes import never_due, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS
@@ -20,6 +20,7 @@ pytestmark = [
     pytest.mark.skipif(bool(MISSING), reason=f"for a host with systemd this machine lacks {MISSING}"),
 ]
 
+INTERPRETER = "/usr/lib/fencepost/bin/python3"
 SCHEDULE = """
 [[schedule]]
 namespace = "demo"
@@ -59,6 +60,51 @@ def test_lintian_finds_no_error(package: Path) -> None:
 def test_no_link_in_the_installed_manual_is_broken(package, tmp_path):
     subprocess.run(["dpkg-deb", "--extract", package, tmp_path], check=True)
     assert broken_links(tmp_path / "usr/share/doc/fencepost") == []
+
+
+def test_the_package_needs_no_other_python_and_credits_its_own(package, host):
+    assert "python" not in subprocess.check_output(["dpkg-deb", "--field", package, "Depends"], text=True)
+    worker = host.stdout_of("systemctl show -P MainPID fencepost-worker")
+    assert host.stdout_of(f"readlink /proc/{worker}/exe").startswith("/usr/lib/fencepost/python/")
+    licenses = "/usr/lib/fencepost/python/licenses"
+    assert {"python", "openssl", "libsqlite"} <= {*host.stdout_of(f"cut -d ' ' -f 1 {licenses}/packages.txt").split()}
+    host.run(f"grep -r 'Python Software Foundation' {licenses}/python && grep -r Apache {licenses}/openssl")
+
+
+def test_every_compiled_module_of_the_interpreter_loads(host):
+    modules = "ls /usr/lib/fencepost/python/lib/python3*/lib-dynload | cut -d . -f 1 | paste -s -d ,"
+    host.run(f'{INTERPRETER} -c "import $({modules})"')
+
+
+def test_the_command_uses_its_bytecode_and_ignores_a_users_packages(host):
+    folder = host.stdout_of(f"{INTERPRETER} -c 'import site; print(site.getusersitepackages())'")
+    host.run(f"mkdir -p {folder} && echo 'raise SystemExit(9)' > {folder}/msgspec.py")
+    imports = host.run("PYTHONVERBOSE=1 fencepost status").stderr
+    host.run("rm -r .local")
+    assert ".pyc matches /usr/lib/fencepost/" in imports
+    assert not re.findall(r"bytecode is stale.*|# created '.*", imports)
+
+
+def test_both_interpreters_trust_a_ca_that_is_added_to_the_system(host):
+    def is_trusted_by(python):
+        fetch = "import urllib.request as u; u.urlopen('https://127.0.0.1:8443/')"
+        done = host.run(f'{python} -c "{fetch}"', check=False)
+        assert done.returncode == 0 or "CERTIFICATE_VERIFY_FAILED" in done.stderr, done.stderr
+        return done.returncode == 0
+
+    request = "openssl req -x509 -newkey rsa:2048 -noenc"
+    host.run(f"{request} -subj /CN=ca -addext keyUsage=keyCertSign -keyout ca.key -out ca.crt")
+    leaf = "-subj /CN=receiver -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    host.run(f"{request} {leaf} -CA ca.crt -CAkey ca.key -keyout receiver.key -out receiver.crt")
+    host.run(
+        "systemd-run -u receiver -d openssl s_server -www -accept 127.0.0.1:8443 -cert receiver.crt -key receiver.key"
+    )
+    wait_for("the receiver", lambda: host.stdout_of("ss -Hlt 'sport = 8443'"))
+    pythons = INTERPRETER, f"{PYTHON_PREFIX}/bin/python3"
+    assert [*map(is_trusted_by, pythons)] == [False, False]
+    host.run("install -m 644 ca.crt /usr/local/share/ca-certificates && update-ca-certificates")
+    assert [*map(is_trusted_by, pythons)] == [True, True]
+    host.run("systemctl stop receiver")
 
 
 def test_jobs_run_as_a_user_that_cannot_read_voter_files(host: Host) -> None:
@@ -190,6 +236,8 @@ def test_a_voter_follows_an_update_of_the_systems_time_zone_data(host):
     wait_for("the new version", lambda: version() == "2099.3")
     host.put("berlin.toml", SCHEDULE.replace('every = "1h"', 'cron = "0 3 * * *"\ntimezone = "Europe/Berlin"').encode())
     assert "T03:00:00+09:00" in host.stdout_of("fencepost validate berlin.toml")
+    offset = "import datetime, zoneinfo; print(datetime.datetime.now(zoneinfo.ZoneInfo('Europe/Berlin')).utcoffset())"
+    assert host.stdout_of(f'{INTERPRETER} -c "{offset}"') == "9:00:00"
 
 
 def test_the_voter_unit_has_a_low_systemd_exposure_score(host: Host) -> None:
@@ -267,7 +315,7 @@ def test_the_backup_guide_works_as_written(host: Host) -> None:
         "fencepost-worker/./data/",
         "fencepost-worker/./data/worker1/",
     ]
-    listed = host.stdout_of(f"/usr/lib/fencepost/bin/python3 schedules.py /var/backups/fencepost/{first}")
+    listed = host.stdout_of(f"{INTERPRETER} schedules.py /var/backups/fencepost/{first}")
     assert sorted(listed.splitlines()) == ["demo long", "demo who"]
     host.run("sudo -u fencepost-worker sudo -n -u fencepost /usr/bin/fencepost backup --into /tmp && exit 1 || true")
     host.run("rm -r /var/backups/fencepost /etc/sudoers.d/fencepost-backup")

@@ -1,7 +1,6 @@
 """A host whose system SQLite is 3.34, as on RHEL 9: clear errors, and a recipe that works."""
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -11,6 +10,7 @@ import pytest
 
 from tests.support.one_machine import SCHEDULE
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
+from tests.support.production import commands
 
 pytestmark = [
     pytest.mark.host,
@@ -58,16 +58,17 @@ def test_commands_name_the_cause_and_create_nothing(old_sqlite, tmp_path, comman
 
 
 @pytest.mark.processes
-def test_the_recipe_runs_a_job(old_library, tmp_path):
-    (recipe,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/system-requirements.md").read_text(), re.DOTALL)
-    recipe = recipe.replace("/opt/fencepost", f"{tmp_path}/opt").replace("/usr/bin", str(tmp_path))
+def test_the_install_guides_python_runs_a_job_after_an_update(old_library, tmp_path):
+    headings = "Install Python 3.15 for an application", "Security updates for Python and OpenSSL"
+    recipe = "\n".join(line for heading in headings for line in commands("start/install.md", heading))
+    recipe = recipe.replace("/opt/", f"{tmp_path}/").replace("/srv/shop/", f"{tmp_path}/")
     env = {**os.environ, "LD_LIBRARY_PATH": str(old_library.parent), "PYTHONPATH": ""}
     ignore = shutil.ignore_patterns(".*", "build", "dist", "__pycache__")
     checkout = shutil.copytree(ROOT, tmp_path / "checkout", symlinks=True, ignore=ignore)
     subprocess.run(["sh", "-euc", recipe], cwd=checkout, env=env, check=True)
     (tmp_path / "s.toml").write_text(SCHEDULE.format(name="hello", code=0))
     log = tmp_path / "log"
-    words = [tmp_path / "fencepost", "dev", "s.toml"]
+    words = [tmp_path / "venv/bin/fencepost", "dev", "s.toml"]
     with log.open("wb") as out, subprocess.Popen(words, cwd=tmp_path, env=env, stdout=out) as process:
         try:
             wait_for("a successful run", lambda: "demo/hello Succeeded" in log.read_text())

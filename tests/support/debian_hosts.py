@@ -14,14 +14,18 @@ from zlib import crc32
 
 from tests.support.cgroups import CAN_CREATE_CGROUPS, MOUNTS
 from tests.support.processes import wait_for
+from tests.support.production import commands
 
 ROOT: Final = Path(__file__).parents[2]
 PACKAGES: Final = (
-    "systemd-sysv,libpam-systemd,dbus,python3,python3-venv,adduser,libstdc++6,iproute2,openssh-server,sudo"
+    "systemd-sysv,libpam-systemd,dbus,python3,ca-certificates,adduser,libstdc++6,iproute2,openssh-server,sudo"
 )
-BASE: Final = ROOT / "build" / f"debian-{crc32(PACKAGES.encode()):08x}"
-"""Minimal Debian with ssh, sudo, venv and the package's dependencies, since the hosts cannot reach a mirror."""
-_TOOLS: Final = ("mmdebstrap", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
+"""Debian's Python runs the tests' own scripts, and the package of 0.12.0."""
+PYTHON_PREFIX: Final = "/opt/python3.15"
+_INSTALL_PYTHON, _TRUST_SYSTEM_CAS = commands("start/install.md", "Install Python 3.15 for an application")[:2]
+BASE: Final = ROOT / "build" / f"debian-{crc32((PACKAGES + _INSTALL_PYTHON + _TRUST_SYSTEM_CAS).encode()):08x}"
+"""Minimal Debian with ssh, sudo, the package's dependencies and the install guide's Python: the hosts are offline."""
+_TOOLS: Final = ("mmdebstrap", "micromamba", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
 _SHUTDOWN_S: Final = 240
 _OVERLAY_PROBE: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"
 
@@ -73,6 +77,9 @@ def base_image() -> Path:
         draft.mkdir(parents=True)
         argv = ["mmdebstrap", "--variant=apt", f"--include={PACKAGES}", "bookworm", str(draft)]
         subprocess.run(argv, check=True, capture_output=True, text=True)
+        into_draft = f"--always-copy --relocate-prefix {PYTHON_PREFIX} --prefix {draft}"
+        subprocess.run(_INSTALL_PYTHON.replace("--prefix ", into_draft).split(), check=True, capture_output=True)
+        subprocess.run(["chroot", draft, "sh", "-c", _TRUST_SYSTEM_CAS], check=True)
         key = draft / "root/.ssh/id_ed25519"
         key.parent.mkdir(mode=0o700, exist_ok=True)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)

@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 
 from tests.support import production
+from tests.support.debian_hosts import PYTHON_PREFIX
 from tests.support.processes import ROOT
 from tests.support.production import commands, example
 from tests.support.shop_service import EFFECTS, UNIT, wait_until
@@ -105,10 +106,10 @@ install -d -m 1777 {EFFECTS}
 {START_TEST_SERVERS}
 """
 # The host reaches no package index, so its virtual environment borrows the package's libraries.
-CREATE_APPLICATION = """
+CREATE_APPLICATION = f"""
 set -e
 printf DJANGO_SETTINGS_MODULE=shop.settings | install -m 600 /dev/stdin /etc/shop.env
-python3 -m venv --without-pip /srv/shop/venv
+{PYTHON_PREFIX}/bin/python3 -m venv --without-pip /srv/shop/venv
 cd /srv/shop/venv
 libraries=$(echo lib/python3*/site-packages)
 tar --extract --file /root/libraries.tar --directory $libraries
@@ -132,10 +133,10 @@ def worker_unit(program):
 
 
 def libraries():
-    """Return the application's libraries in their versions for Debian's Python, which the host has."""
+    """Return a tar file of the application's libraries."""
     archive = io.BytesIO()
     with tempfile.TemporaryDirectory() as folder, tarfile.open(fileobj=archive, mode="w") as tar:
-        pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "--quiet", "--no-compile"]
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
         pins = Path(__file__).parents[1] / "host.txt"
         subprocess.run([*pip, "--target", folder, "--constraint", pins, "django", "gunicorn"], check=True)
         for path in Path(folder).iterdir():

@@ -6,6 +6,7 @@ import sys
 import tarfile
 import tomllib
 
+from tests.support.debian_hosts import PYTHON_PREFIX
 from tests.support.one_server import prepare_host
 from tests.support.processes import ROOT
 
@@ -62,7 +63,7 @@ set -e
 tar --extract --file downloads.tar
 printf '[global]\nno-index = true\nfind-links = /root/wheels\n' > /etc/pip.conf
 printf SHOP_NAME=test | install -m 600 /dev/stdin /etc/shop.env
-python3 -m venv /srv/shop/venv
+{prefix}/bin/python3 -m venv /srv/shop/venv
 /srv/shop/venv/bin/pip install --no-compile ./fencepost {packages}
 chown -R shop /srv/shop
 """
@@ -75,7 +76,7 @@ def pack_downloads(folder):
     (folder / "pins.txt").write_text("\n".join(pins))
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     needed = [*project["build-system"]["requires"], *project["project"]["dependencies"], *PROJECTS, *WEB_SERVERS]
-    pip = [sys.executable, "-m", "pip", "--quiet", "--python", "/usr/bin/python3"]  # the hosts run Debian's Python
+    pip = [sys.executable, "-m", "pip", "--quiet"]
     subprocess.run([*pip, "wheel", "--constraint=pins.txt", "--wheel-dir=wheels", *needed], cwd=folder, check=True)
 
     list_files = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
@@ -92,4 +93,4 @@ def prepare_project(host, framework, downloads):
     """Follow the guide's first two steps, with a checkout in place of the package."""
     prepare_host(host, PROJECTS[framework], "fencepost worker")
     host.put("downloads.tar", downloads.read_bytes())
-    host.run(CREATE_APPLICATION.format(packages=" ".join((framework, *WEB_SERVERS))))
+    host.run(CREATE_APPLICATION.format(prefix=PYTHON_PREFIX, packages=" ".join((framework, *WEB_SERVERS))))

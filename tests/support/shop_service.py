@@ -6,6 +6,7 @@ The functions other than `install_shop` take a `Host` or a `VirtualMachine`.
 import json
 import re
 
+from tests.support.debian_hosts import PYTHON_PREFIX
 from tests.support.processes import wait_for
 from tests.support.production import PAGE, WORKER, commands, example
 
@@ -50,7 +51,7 @@ set -e
 adduser --system --group --home /srv/shop shop
 install -d -m 1777 {EFFECTS}
 install -m 644 jobs.py /srv/shop
-python3 -m venv --without-pip /srv/shop/venv
+{PYTHON_PREFIX}/bin/python3 -m venv --without-pip /srv/shop/venv
 cp -a /usr/lib/fencepost/lib /srv/shop/venv
 install -m 644 only_in_the_venv.py /srv/shop/venv/lib/python3*/site-packages
 sed s,/usr/lib/fencepost,/srv/shop/venv, /usr/bin/fencepost | install /dev/stdin /srv/shop/venv/bin/fencepost
