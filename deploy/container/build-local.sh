@@ -14,7 +14,7 @@ if [ ! -f $base ] || [ -n "$(find deploy/container/build-local.sh deploy/interpr
   mmdebstrap --variant=essential --include=ca-certificates,libstdc++6,netbase,passwd,tzdata \
     --customize-hook='.venv/bin/python deploy/interpreter/bundle.py "$1" /opt/python' \
     --customize-hook='chroot "$1" /opt/python/bin/python3 -m compileall -q -j 0 --invalidation-mode timestamp /opt/python/lib' \
-    --customize-hook='ln -s /opt/python/bin/python3 "$1/usr/local/bin"' \
+    --customize-hook='chmod -R go-w "$1/opt/python" && ln -s /opt/python/bin/python3 "$1/usr/local/bin"' \
     bookworm build/image-base.new.tar
   mv build/image-base.new.tar $base
 fi
