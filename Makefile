@@ -1,17 +1,14 @@
 # Every target creates .venv from requirements.lock first. Start with `make demo` and `make test`.
-PYTHON ?= python3
+PYTHON_VERSION := $(shell cat .python-version)
+PYTHON ?= $(or $(shell command -v python$(PYTHON_VERSION)),python3)
 VENV := .venv
-READY := $(VENV)/.ready
+READY := $(VENV)/.ready-$(PYTHON_VERSION)
 # Integration tests often wait for the processes that they start.
 JOBS ?= $(if $(filter test-integration,$@),4,3)
-# The supported versions before the gate's. Each is a part, because a journal records a test only once.
-OTHER_PYTHONS := python3.11 python3.12 python3.13 python3.14
 # A release needs these parts. The others look for new faults or nearly repeat the gate, in .github/workflows/search.yml.
-RELEASE_PARTS := host exhaustive exclusive vm $(OTHER_PYTHONS) lowest-quick
-PARTS := $(RELEASE_PARTS) model mutants storms seeds pairs soak newest python lowest
+RELEASE_PARTS := host exhaustive exclusive vm
+PARTS := $(RELEASE_PARTS) model mutants storms seeds pairs soak newest
 PART ?= $(PARTS)
-# Debian's, on which the Debian package runs.
-OLDEST_PYTHON ?= /usr/bin/python3
 HELM ?= $(or $(wildcard /opt/kubernetes/bin/helm),helm)
 VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -21,9 +18,9 @@ NO_PLUGINS := $(addprefix -p no:,anyio platformdirs schemathesis time_machine)
 PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addprefix --journal=,$(TEST_JOURNAL)) $(addprefix --without=,$(TEST_WITHOUT))
 HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 HOST_PACKAGES := --no-deps -r tests/host.txt
-LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
+LOCK_FLAGS := --quiet --upgrade --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-python-only test-engines test-first-release test-dist test-with-frameworks test-extended durations release-check release-report lowest-environment check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-dist test-with-frameworks test-extended durations release-check release-report check generate docs wheel deb dist image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
@@ -51,14 +48,15 @@ help:
 	@echo "make mutants-cluster    Check that each cluster mutant is killed (ONLY=word)"
 	@echo "make storm              Kill, pause and partition real voters (SECONDS=120 SEED=1 NETWORK=loopback|proxy|namespaces|all FAULT=name)"
 	@echo "make bench              Run benchmarks (BENCH=--help lists them)"
-	@echo "make lock               Regenerate the lock files of the product and of the site generator"
+	@echo "make lock               Lock the latest release of each library, for the product and the site generator"
 
-# A working environment keeps its interpreter: creating it again with another would mix the two.
-# A lock file lists every package. Without --no-deps, Debian's pip ignores the pin of a dependency that has an extra,
-# such as pyjwt[crypto], and fails as soon as that package has a newer release.
+# Expands to "yes" if the interpreter $1 is new enough, and has the module $2.
+is_usable = $(shell $1 -c 'import sys, $2; sys.exit(sys.version_info < tuple(map(int, "$(PYTHON_VERSION)".split("."))))' 2>/dev/null && echo yes)
+require_python = $(if $(call is_usable,$(PYTHON),venv),,$(error Fencepost needs Python $(PYTHON_VERSION), but $(PYTHON) is older or missing: install it, or name it with PYTHON=PATH))
+
+# A usable environment keeps its interpreter. Any other is replaced, such as one that an older Python created.
 $(READY): requirements.lock pyproject.toml
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "fencepost needs Python 3.11 or newer; '$(PYTHON)' is older. Try: make PYTHON=python3.11 ..." >&2; exit 1; }
-	@$(VENV)/bin/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) || { echo "cannot make a virtual environment: on Debian, apt-get install python3-venv" >&2; exit 1; }
+	@$(if $(call is_usable,$(VENV)/bin/python,pip),,$(require_python)$(PYTHON) -m venv --clear $(VENV))
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes --no-deps -r requirements.lock
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	@touch $(READY)
@@ -71,12 +69,9 @@ test: $(READY)
 
 # Packages that only the host tests need, kept out of the main environment.
 # gevent is kept off their path too, because the task server preloads less where it is installed.
-# oldest/ has the oldest asgiref that Django allows.
 $(VENV)/host: $(READY) tests/host.txt
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --target $@ $(HOST_PACKAGES)
 	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
-	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@/oldest \
-	  'asgiref==3.8.1; python_version < "3.12"' 'asgiref==3.9.1; python_version >= "3.12"'
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.2
 	@touch $@
 
@@ -93,35 +88,13 @@ $(addprefix extended-,host exhaustive vm storms seeds model mutants pairs soak):
 extended-exclusive: $(VENV)/host
 	$(HOST_PYTEST) --tier exclusive -n 1
 
-extended-python:
-	$(MAKE) test-python-only test-engines PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
-
-extended-python3.11:
-	$(MAKE) --keep-going test test-engines test-first-release PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/python3.11
-
-$(addprefix extended-,$(filter-out python3.11,$(OTHER_PYTHONS))): extended-%:
-	@test -x /opt/$*/bin/python || { echo "/opt/$*/bin/python is missing: run .ci/install --extended" >&2; exit 1; }
-	$(MAKE) --keep-going test test-engines PYTHON=/opt/$*/bin/python VENV=$(VENV)/$*
-
-# The lowest version that pyproject.toml allows of each dependency, on the oldest Python, for which those were built.
-lowest-environment:
-	$(MAKE) $(VENV)/lowest/.ready PYTHON=$(OLDEST_PYTHON) VENV=$(VENV)/lowest
-	$(VENV)/lowest/bin/python -m tests.project.lowest_versions > $(VENV)/lowest/pins.txt
-	$(VENV)/lowest/bin/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/lowest/pins.txt
-
-extended-lowest-quick: lowest-environment
-	$(MAKE) test VENV=$(VENV)/lowest
-
-extended-lowest: lowest-environment
-	$(MAKE) test-python-only VENV=$(VENV)/lowest
-
 # The newest version that pyproject.toml allows of each dependency, and the newest of each package in tests/host.txt.
 # A package in both gets one version, or a namespace package such as opentelemetry would mix two.
 # The browser tests find axe-core only in the main environment.
 extended-newest: UNPINNED := $(VENV)/unpinned
 extended-newest: $(VENV)/host
 	rm -rf $(UNPINNED)
-	$(MAKE) $(UNPINNED)/.ready VENV=$(UNPINNED)
+	$(MAKE) $(UNPINNED)/$(notdir $(READY)) VENV=$(UNPINNED)
 	sed 's/==.*//' tests/host.txt > $(UNPINNED)/host.txt
 	$(MAKE) $(UNPINNED)/host VENV=$(UNPINNED) HOST_PACKAGES='-r $(UNPINNED)/host.txt'
 	$(UNPINNED)/bin/python -m pip freeze --path $(UNPINNED)/host > $(UNPINNED)/constraints.txt
@@ -132,18 +105,6 @@ extended-newest: $(VENV)/host
 # The host tests outside the gate that run tasks under Django, Flask, anyio and other libraries.
 test-with-frameworks: $(VENV)/host
 	$(HOST_PYTEST) --tier host tests/worker/engine tests/processes/frameworks
-
-# The gate without its host tests.
-test-python-only: $(READY)
-	$(TEST_ENV) $(PYTEST) --dist loadgroup --tier quick --tier integration -m "not host"
-
-# The engines' tests that `make test` leaves out. The task engine patches the standard library, so each Python runs them.
-test-engines: $(VENV)/host
-	$(HOST_PYTEST) --tier integration --tier host tests/worker/engine
-
-# The first release does not run on conda-forge's Python.
-test-first-release: $(VENV)/host
-	$(HOST_PYTEST) --tier host tests/upgrades/test_from_052dd86.py
 
 extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
@@ -185,9 +146,9 @@ generate: $(READY)
 	@$(VENV)/bin/python -m tests.project.design_tables
 	@FENCEPOST_REWRITE_SCREENS=1 $(TEST_ENV) $(VENV)/bin/python -m pytest -q $(NO_PLUGINS) tests/fencepost/cli/test_screens.py
 
-# The generator has an environment of its own. Its lock file is for the Python in .python-version.
+# The generator has an environment of its own.
 $(VENV)/docs/.ready: deploy/manual/requirements.lock | $(READY)
-	@$(PYTHON) -m venv --clear $(@D)
+	@$(VENV)/bin/python -m venv --clear $(@D)
 	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r $<
 	@touch $@
 
@@ -268,12 +229,9 @@ storm: $(READY)
 bench: $(READY)
 	$(VENV)/bin/python -m bench $(BENCH)
 
-# The product's lock file must install on every supported Python, so the oldest resolves it.
 lock: $(READY)
-	$(OLDEST_PYTHON) -m venv $(VENV)/lock
-	$(VENV)/lock/bin/python -m pip install --quiet pip-tools
 	$(VENV)/bin/python -m pip install --quiet pip-tools
-	$(VENV)/lock/bin/pip-compile $(LOCK_FLAGS) --extra dev --extra kubernetes --extra mcp --output-file requirements.lock pyproject.toml
+	$(VENV)/bin/pip-compile $(LOCK_FLAGS) --extra dev --extra kubernetes --extra mcp --output-file requirements.lock pyproject.toml
 	$(VENV)/bin/pip-compile $(LOCK_FLAGS) --output-file deploy/manual/requirements.lock deploy/manual/requirements.in
 
 clean:

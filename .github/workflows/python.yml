@@ -1,5 +1,5 @@
-# The quick tests on each supported Python, as an ordinary user. A release runs them again on its tag.
-name: Python versions
+# The quick tests with only Python and make, as an ordinary user. A release runs them again on its tag.
+name: Quick tests
 
 on:
   push:
@@ -12,10 +12,6 @@ permissions:
 
 jobs:
   quick:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -24,5 +20,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
-      - run: make test PYTHON=python${{ matrix.python }}
+          python-version-file: .python-version
+      - run: make test

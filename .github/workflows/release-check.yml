@@ -12,8 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part:
-          [gate, host, exhaustive, exclusive, vm, python3.11, python3.12, python3.13, python3.14, lowest-quick]
+        part: [gate, host, exhaustive, exclusive, vm]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The tests need root on Debian 12, and create namespaces and mounts.
@@ -80,6 +79,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: actions/download-artifact@v8
         with:
           pattern: result-*

@@ -1,4 +1,4 @@
-# Looks for new faults, runs the mutants, and repeats the gate on other versions. A rerun draws other seeds, so its success does not explain an earlier failure.
+# Looks for new faults, runs the mutants, and repeats the gate on the newest libraries. A rerun draws other seeds, so its success does not explain an earlier failure.
 name: Search
 
 on:
@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [model, mutants, storms, seeds, pairs, soak, newest, python, lowest]
+        part: [model, mutants, storms, seeds, pairs, soak, newest]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The tests need root on Debian 12, and create namespaces and mounts.

@@ -7,7 +7,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import tomllib
 import zipfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -197,28 +196,3 @@ def test_a_source_install_runs_a_schedule(source, shared_venv, tmp_path):
     pip(shared_venv, "install", "--no-compile", "--no-deps", "--force-reinstall", source(tmp_path))
     assert_has_the_manual_and_the_console(shared_venv)
     assert_runs_the_readme_schedule(user_environment(shared_venv), tmp_path)
-
-
-def test_the_declared_minimum_versions_run_a_schedule(wheel, tmp_path):
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    extras = project["optional-dependencies"]
-    declared = [*project["dependencies"], *extras["mcp"], *extras["holidays"]]
-    lowest = [requirement.partition(",")[0].replace(">=", "==") for requirement in declared]
-    assert all("==" in pin for pin in lowest)
-    # Those versions have no builds for the newest Python.
-    venv = create_venv(tmp_path / "venv", lowest, f"{wheel}[mcp,holidays]", python="/usr/bin/python3")
-    env = user_environment(venv)
-    assert_runs_the_readme_schedule(env, tmp_path)
-    # The remaining dependencies are loaded only by the commands that need them.
-    for shell in ("bash", "zsh", "fish"):
-        assert "backfill" in run("fencepost", "completion", shell, env=env)
-    run("fencepost", "init", tmp_path / "tls", "--voters=1", "--host=node1=127.0.0.1", env=env)
-    assert (tmp_path / "tls/credentials/ca.pem").is_file()
-    modules = (
-        "console.server",
-        "mcp.server",
-        "commands.top",
-        "schedules.importing.kubernetes",
-        "schedules.public_holidays",
-    )
-    run("python", "-c", "import " + ", ".join(f"fencepost.{name}" for name in modules), env=env, cwd=tmp_path)

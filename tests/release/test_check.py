@@ -214,13 +214,9 @@ def job_of(workflow):
     return job
 
 
-def supported_pythons():
-    return re.findall(r"Programming Language :: Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
-
-
 def test_every_test_run_of_every_part_writes_the_journal():
     parts = dry_run("make release-check").partition("tests.release.check")[2].split()
-    assert "lowest-quick" in parts  # it runs its tests in a sub-make
+    assert parts
     for part in parts:
         lines = dry_run(f"make extended-{part}", TEST_JOURNAL="part.jsonl").splitlines()
         assert {"--journal=part.jsonl" in line for line in lines if " -m pytest " in line} == {True}, part
@@ -229,15 +225,9 @@ def test_every_test_run_of_every_part_writes_the_journal():
 def test_each_part_is_in_either_the_release_check_or_the_scheduled_search():
     checked = dry_run("make release-check").partition("tests.release.check")[2].split()
     searched = job_of("search.yml")["strategy"]["matrix"]["part"]
-    assert searched == ["model", "mutants", "storms", "seeds", "pairs", "soak", "newest", "python", "lowest"]
+    assert searched == ["model", "mutants", "storms", "seeds", "pairs", "soak", "newest"]
     assert job_of("release-check.yml")["strategy"]["matrix"]["part"] == ["gate", *checked]
-    pythons = [f"python{version}" for version in supported_pythons()[:-1]]  # the gate has the newest
-    assert sorted(checked + searched) == sorted([*EXTENDED, *pythons, "python", "lowest", "lowest-quick", "newest"])
-
-
-def test_each_supported_python_has_a_job():
-    assert job_of("python.yml")["strategy"]["matrix"]["python"] == supported_pythons()
-    assert (ROOT / ".python-version").read_text().strip() == supported_pythons()[-1]
+    assert sorted(checked + searched) == sorted([*EXTENDED, "newest"])
 
 
 @pytest.mark.parametrize("workflow", ["ci.yml", "release-check.yml", "search.yml"])

@@ -30,14 +30,10 @@ PROBES = {
 """For each class, a function that returns the caller's own object."""
 
 
-def oldest_packages():
-    return Path(import_module("pymemcache").__file__).absolute().parents[1] / "oldest"  # see the Makefile
-
-
-def import_path(asgiref):
-    """Return the PYTHONPATH of a host test's subprocess, with the "oldest" or the "newest" asgiref."""
+def import_path():
+    """Return the PYTHONPATH of a host test's subprocess."""
     paths = [Path(__file__).parents[2], *(Path(each).absolute() for each in os.environ["PYTHONPATH"].split(":"))]
-    return ":".join(map(str, [oldest_packages(), *paths] if asgiref == "oldest" else paths))
+    return ":".join(map(str, paths))
 
 
 async def check(folder):

@@ -220,14 +220,10 @@ def memcached_server(port):
         yield counts
 
 
-def run_jobs(cluster, backend, location, asgiref, apps, then):
+def run_jobs(cluster, backend, location, apps, then):
     """Run `JOBS` on a new worker, and call `then` while it is idle."""
     variables = {"BACKEND": backend, "LOCATION": location, "APPS": apps, "DJANGO_SETTINGS_MODULE": "settings"}
-    env = (
-        ENVIRON
-        | variables
-        | {"PYTHONPATH": import_path(asgiref), "HOME": str(cluster.dir), "FENCEPOST_SLOTS": str(SLOTS)}
-    )
+    env = ENVIRON | variables | {"PYTHONPATH": import_path(), "HOME": str(cluster.dir), "FENCEPOST_SLOTS": str(SLOTS)}
     argv = [sys.executable, "-m", "fencepost", "worker", "--config", "worker.toml", "--tasks", "jobs"]
     log = cluster.log("project")
     with (
@@ -248,22 +244,21 @@ def run_jobs(cluster, backend, location, asgiref, apps, then):
 
 
 @pytest.mark.parametrize(
-    ("backend", "asgiref", "apps"),
+    ("backend", "apps"),
     [
-        ("django.core.cache.backends.redis.RedisCache", "newest", "fencepost.django"),
-        ("django.core.cache.backends.redis.RedisCache", "oldest", "fencepost.django"),
-        ("jobs.PrefixedRedisCache", "newest", ""),
+        ("django.core.cache.backends.redis.RedisCache", "fencepost.django"),
+        ("jobs.PrefixedRedisCache", ""),
     ],
-    ids=["newest", "oldest", "subclass without the app"],
+    ids=["built in", "subclass without the app"],
 )
-def test_attempts_reuse_redis_connections(cluster, backend, asgiref, apps):
+def test_attempts_reuse_redis_connections(cluster, backend, apps):
     def check():
         still_open, opened = counts()
         assert 1 <= still_open <= opened <= SLOTS
 
     port = free_base_port(1) + 1
     with redis_server(port) as counts:
-        run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", asgiref, apps, check)
+        run_jobs(cluster, backend, f"redis://127.0.0.1:{port}", apps, check)
 
 
 @pytest.mark.parametrize("backend", ["jobs.RetryingRedisCache", "jobs.PingingRedisCache"])
@@ -285,14 +280,13 @@ def test_an_applications_tests_do_not_share_redis_pools(tmp_path, runner):
         "LOCATION": f"unix://{tmp_path}/unused",
         "APPS": "",
         "DJANGO_SETTINGS_MODULE": "settings",
-        "PYTHONPATH": import_path("newest"),
+        "PYTHONPATH": import_path(),
     }
     subprocess.run([sys.executable, "patching.py", runner], cwd=tmp_path, env=env, check=True, timeout=HANG_S)
 
 
-@pytest.mark.parametrize("asgiref", ["oldest", "newest"])
-def test_a_task_gets_the_real_redis_cache_at_its_first_use(tmp_path, asgiref):
-    env = ENVIRON | {"PYTHONPATH": import_path(asgiref)}
+def test_a_task_gets_the_real_redis_cache_at_its_first_use(tmp_path):
+    env = ENVIRON | {"PYTHONPATH": import_path()}
     failed = subprocess.check_output([sys.executable, "-c", REAL_CACHES], cwd=tmp_path, env=env, timeout=HANG_S)
     assert failed.split() == []
 

@@ -4,12 +4,11 @@ import subprocess
 import sys
 from contextlib import closing, suppress
 from importlib import import_module
-from importlib.metadata import distributions, requires
 
 import pytest
 
 import fencepost
-from tests.support.django_state import import_path, oldest_packages
+from tests.support.django_state import import_path
 from tests.support.processes import ENVIRON, HANG_S, STABLE_OWNER, Cluster, free_base_port, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
@@ -177,10 +176,10 @@ def memcached():
             server.kill()
 
 
-def project_options(cluster, memcached, asgiref, *, has_app=True):
+def project_options(cluster, memcached, *, has_app=True):
     (cluster.dir / "served").write_text("")
     variables = {
-        "PYTHONPATH": import_path(asgiref),
+        "PYTHONPATH": import_path(),
         "DJANGO_SETTINGS_MODULE": "settings",
         "APPS": "fencepost.django" if has_app else "",
         "CACHE": f"127.0.0.1:{memcached.server[1]}",
@@ -194,20 +193,15 @@ def assert_each_customer_served_once(cluster, tasks):
 
 
 @pytest.mark.parametrize(
-    ("kind", "asgiref"),
-    [
-        pytest.param(kind, asgiref, marks=[pytest.mark.gate] if (kind, asgiref) == ("manage", "oldest") else [])
-        for kind in WORKERS
-        for asgiref in ("oldest", "newest")
-    ],
+    "kind", [pytest.param(kind, marks=[pytest.mark.gate] if kind == "manage" else []) for kind in WORKERS]
 )
-def test_a_cache_lock_serves_each_customer_once(cluster, memcached, kind, asgiref):
+def test_a_cache_lock_serves_each_customer_once(cluster, memcached, kind):
     has_app = kind != "without-app"
     tasks = IN_PROCESS + ISOLATED if has_app else IN_PROCESS
     if not has_app:  # `sync_to_async` then has a single thread, and thus a single database connection
         tasks = [each for each in tasks if each != "to-async"]
-    jobs = {f"{kind}-{asgiref}-{n}": fencepost.NewJob(task, {"n": n}) for n, task in enumerate(tasks)}
-    options, log = project_options(cluster, memcached, asgiref, has_app=has_app), cluster.log("project")
+    jobs = {f"{kind}-{n}": fencepost.NewJob(task, {"n": n}) for n, task in enumerate(tasks)}
+    options, log = project_options(cluster, memcached, has_app=has_app), cluster.log("project")
     with (
         log.open("w") as output,
         subprocess.Popen([sys.executable, *WORKERS[kind]], stdout=output, stderr=output, **options) as worker,
@@ -226,18 +220,12 @@ def test_a_cache_lock_serves_each_customer_once(cluster, memcached, kind, asgire
     assert "attempts share" not in log.read_text()
 
 
-@pytest.mark.parametrize("asgiref", ["oldest", "newest"])
-def test_the_test_clients_separate_attempts_from_each_other_and_from_the_test(cluster, memcached, asgiref):
+def test_the_test_clients_separate_attempts_from_each_other_and_from_the_test(cluster, memcached):
     tasks = IN_PROCESS[::4] + ISOLATED
-    options = project_options(cluster, memcached, asgiref)
+    options = project_options(cluster, memcached)
     options["env"]["SHARES_DATABASE"] = "1"  # a plain task runs in the test's thread, to see its transaction
     argv = [sys.executable, "-c", TEST, *tasks]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=HANG_S, check=False, **options)
     assert done.returncode == 0, done.stderr[-4000:]
     assert_each_customer_served_once(cluster, tasks)
     assert "attempts share" not in done.stderr
-
-
-def test_the_oldest_asgiref_is_the_oldest_that_django_allows():
-    (oldest,) = distributions(name="asgiref", path=[str(oldest_packages())])
-    assert f"asgiref>={oldest.version}" in requires("django")

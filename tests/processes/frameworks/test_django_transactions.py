@@ -11,13 +11,12 @@ from tests.support.processes import ENVIRON, HANG_S, ROOT, running_cluster
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.gate]
 
 
-@pytest.mark.parametrize("asgiref", ["oldest", "newest"])
-def test_only_submissions_inside_the_applications_transactions_are_logged(tmp_path, asgiref):
+def test_only_submissions_inside_the_applications_transactions_are_logged(tmp_path):
     argv = [sys.executable, "-W", "error", "-m", "tests.support.django_submissions"]
     with running_cluster(tmp_path, voters=1, workers=0) as cluster:
         env = {
             **ENVIRON,
-            "PYTHONPATH": import_path(asgiref),
+            "PYTHONPATH": import_path(),
             "FENCEPOST_CONFIG": str(cluster.dir / "operator.toml"),
         }
         done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True, timeout=HANG_S, check=False)

@@ -150,7 +150,7 @@ def run(tmp_path):
         copy_with_changes(installed, package, changes)
         (tmp_path / "main.py").write_text(PRELUDE + program)
         argv = [sys.executable, "main.py", *args]
-        env = ENVIRON | {"PYTHONPATH": f"{installed}:{import_path('newest')}"}
+        env = ENVIRON | {"PYTHONPATH": f"{installed}:{import_path()}"}
         done = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=HANG_S, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout, done.stderr

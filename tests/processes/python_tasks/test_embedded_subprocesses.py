@@ -157,7 +157,7 @@ def application(cluster, folder, role):
         require_pid_namespaces()
     (folder / "main.py").write_text(APPLICATION)
     argv = [*UNSHARE * (role == "init"), sys.executable, "main.py", role, cluster.dir / "worker.toml"]
-    options = {"cwd": folder, "env": ENVIRON | {"PYTHONPATH": import_path("newest")}, "start_new_session": True}
+    options = {"cwd": folder, "env": ENVIRON | {"PYTHONPATH": import_path()}, "start_new_session": True}
     with (
         subprocess.Popen(argv, stdin=subprocess.PIPE, **options) as process,
         Client.from_config(cluster.dir / "operator.toml") as client,

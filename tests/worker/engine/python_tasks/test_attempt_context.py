@@ -86,15 +86,14 @@ def test_the_warning_names_the_module_that_defines_the_variable(tmp_path, monkey
 
 
 DJANGO_TASK = """
-import contextvars, copy, importlib, sys
+import contextvars, copy, sys
 import django
 from django.conf import settings
 from fencepost.worker.engine.python_tasks.attempt_context import separate_context
 
-package = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
-settings.configure(TASKS={"default": {"BACKEND": f"{package}.backends.{sys.argv[1]}"}})
+settings.configure(TASKS={"default": {"BACKEND": f"django.tasks.backends.{sys.argv[1]}"}})
 django.setup()
-tasks = importlib.import_module(package)
+from django import tasks
 
 @tasks.task()
 def mail(): ...
@@ -153,6 +152,16 @@ def test_the_cache_of_pydantics_generic_models_causes_no_warning(caplog, monkeyp
     if is_pydantics:
         monkeypatch.setattr("pydantic._internal._generics._GENERIC_TYPES_CACHE", variable)
     assert len(warnings_after(lambda: variable.set(WeakValueDictionary()), caplog)) == (0 if is_pydantics else 1)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_concurrent_attempts_have_their_own_storage_of_an_older_asgiref(tmp_path, is_async):
+    """Before 3.9, a `Local` kept its attributes in a dictionary that it changed in place."""
+    variable, imported = ContextVar("asgiref.local"), {"language": "de"}
+    variable.set(imported)
+    first, second = await read_in_concurrent_attempts(tmp_path, variable.get, is_async=is_async)
+    first["language"] = "fr"
+    assert second == imported == {"language": "de"}
 
 
 def test_immutable_values_cause_no_warning(caplog):
@@ -244,10 +253,9 @@ def test_every_class_that_is_exempt_from_the_warning_has_a_probe():
 
 
 @pytest.mark.host
-@pytest.mark.parametrize("asgiref", ["oldest", "newest"])
-def test_concurrent_attempts_have_separate_objects_of_each_exempt_class(tmp_path, asgiref):
+def test_concurrent_attempts_have_separate_objects_of_each_exempt_class(tmp_path):
     argv = [sys.executable, "-m", "tests.support.django_state", tmp_path]
-    env = os.environ | {"PYTHONPATH": import_path(asgiref)}
+    env = os.environ | {"PYTHONPATH": import_path()}
     done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True, check=False, timeout=200)
     assert (done.returncode, done.stderr) == (0, "")
 
