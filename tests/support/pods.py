@@ -111,12 +111,6 @@ class PodNamespace:
         return any(process.poll() is None for state in states for process in state.processes.values())
 
 
-def reset(transport):
-    """Abort a TLS connection. Python 3.11.2 raises AttributeError if it has already been closed twice."""
-    with suppress(AttributeError):
-        transport.abort()
-
-
 class FaultProxy:
     """An HTTPS proxy for the API server.
 
@@ -136,7 +130,7 @@ class FaultProxy:
     def cut_watches(self):
         """Reset the connections of all watches."""
         for transport in self._watches:
-            reset(transport)
+            transport.abort()
 
     @asynccontextmanager
     async def serving(self):
@@ -176,7 +170,7 @@ class FaultProxy:
                         async for chunk in upstream.content.iter_any():
                             await response.write(chunk)
                         return response
-        reset(transport)
+        transport.abort()
         return web.Response()
 
 

@@ -13,8 +13,7 @@ from tests.upgrades.busy_cluster import unapplied_entries
 
 def unpack(release, name, folder):
     with tarfile.open(fixtures_of(release) / name) as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
-        archive.extractall(folder)
+        archive.extractall(folder, filter="tar")
 
 
 def adopt_cluster_id(cluster):

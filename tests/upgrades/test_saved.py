@@ -53,8 +53,7 @@ def samples(part):
 
 def unpacked(folder: Path) -> None:
     with tarfile.open(FOLDERS) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian's Python 3.11.2 has none
-        archive.extractall(folder)
+        archive.extractall(folder, filter="data")
 
 
 def outcome(commands: Iterable[bytes]) -> str:

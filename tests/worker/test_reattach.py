@@ -83,7 +83,7 @@ def test_external_work_is_listed_as_unverified_until_it_is_seen_running(loop, wo
     crash_when_accepted(loop, world)
     seen_s = loop.time() + 60
 
-    # A subclass, because from Python 3.12, `isinstance` remembers that a class once matched a protocol.
+    # A subclass, because `isinstance` remembers that a class once matched a protocol.
     class FakeExternalWork(FakeWork):
         @property
         def was_seen_running(self):

@@ -9,7 +9,6 @@ import os
 import re
 import signal
 import sys
-import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
@@ -162,7 +161,6 @@ class _Interpreter:
         for name in self._env.keys() - job.env.keys():
             del os.environ[name]
         os.environ.update(job.env.items() - self._env.items())
-        threading.main_thread()._set_native_id()  # type: ignore[attr-defined]  # noqa: SLF001 - stale before Python 3.13
         del sys.argv[1:]
         sys.path[:] = job.argv[6:]
         sys.path_importer_cache.clear()

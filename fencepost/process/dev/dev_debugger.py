@@ -112,7 +112,7 @@ class _TaskDebugger(pdb.Pdb):
         self._is_stepping = False
 
     def set_trace(self, frame: FrameType | None = None, *, commands: Iterable[str] | None = None) -> None:
-        """Pause in a frame. From Python 3.14, the inherited method would make other tasks reuse this debugger."""
+        """Pause in a frame. The inherited method would make other tasks reuse this debugger."""
         if not self._skip_in_child():
             self.rcLines.extend(commands or ())
             bdb.Bdb.set_trace(self, frame or sys._getframe(1))  # noqa: SLF001 - documented, despite its name

@@ -19,9 +19,8 @@ WITH_SECONDS_AND_YEAR: Final = 7
 
 _ANACRON: Final = re.compile(r"(@\w+|\d{1,5})\s+(\d{1,5})\s+(?![\d*?~LWH,/()-]++\s)(\w[^\s/,]*+)\s+(.+)", re.ASCII)
 _CRON: Final = re.compile(r"-?(@\w++|[\d*~H]\S*+(?:\s++\S++){4})\s++(.+)", re.ASCII)
-# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
 _EXTRA_FIELD: Final = re.compile(
-    r"((?:[\d*?]|sun|mon|tue|wed|thu|fri|sat)(?:[\d*,/#L-]|sun|mon|tue|wed|thu|fri|sat|[a-z]{0,3}day|(?!))*+)\s++(.+)",
+    r"((?:[\d*?]|sun|mon|tue|wed|thu|fri|sat)(?:[\d*,/#L-]|sun|mon|tue|wed|thu|fri|sat|[a-z]{0,3}day)*+)\s++(.+)",
     re.ASCII | re.IGNORECASE,
 )
 _YEARS: Final = re.compile(r"([0-9]{4})(?:-([0-9]{4}))?")

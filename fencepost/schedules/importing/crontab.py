@@ -46,10 +46,7 @@ _DAEMON_SETTINGS: Final = (
     *("MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING", "NO_MAIL_OUTPUT"),
     *("MLS_LEVEL", "XDG_SESSION_CLASS", "CRON_WITHIN", "PREFERRED_HOUR", "PERSISTENT"),
 )
-# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
-_USER_COLUMN: Final = re.compile(
-    r"(\w[\w.@-]*+\$?)[ \t]++((?:-[nqs]++[ \t]++|(?!))*+)(?!\d*+[<>])([^\s&|;#-].*)", re.ASCII
-)
+_USER_COLUMN: Final = re.compile(r"(\w[\w.@-]*+\$?)[ \t]++((?:-[nqs]++[ \t]++)*+)(?!\d*+[<>])([^\s&|;#-].*)", re.ASCII)
 _ONLY_ACCOUNTS: Final = frozenset({"root", "www-data", "nobody", "apache", "wwwrun", "ubuntu", "ec2-user"})
 _ALSO_ACCOUNTS: Final = frozenset({"backup", "git", "mail", "mysql", "nginx", "postgres"})
 _PROGRAM: Final = re.compile(

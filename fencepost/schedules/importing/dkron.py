@@ -25,9 +25,8 @@ _HARMLESS: Final = frozenset(
     | {"success_count", "error_count", "last_success", "last_error"}
     | {"shell"}  # replaced by executor_config.shell, and ignored by dkron
 )
-# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
 _TOKEN: Final = re.compile(
-    r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]|\\.|(?!))*+)"|(?P<bare>(?:[^ \t\r\n'"\\;&|<>()`]|\\.|(?!))++)"""
+    r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]|\\.)*+)"|(?P<bare>(?:[^ \t\r\n'"\\;&|<>()`]|\\.)++)"""
     r"|(?P<space>[ \t\r\n]+)|.",
     re.DOTALL,
 )

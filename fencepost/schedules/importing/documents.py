@@ -12,8 +12,7 @@ import yaml
 from fencepost.errors import InputError
 from fencepost.schedules.importing.limits import MAX_DEPTH, MAX_INPUT_BYTES, MAX_VALUES, check_limit
 
-# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
-_JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.|(?!))*+"?')
+_JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?')
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]  # libyaml is optional

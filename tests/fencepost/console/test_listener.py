@@ -36,7 +36,7 @@ class Service:
 
     async def connect(self, sent=b""):
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
-        self.writers.append(writer)  # from Python 3.12, collecting a writer closes its connection
+        self.writers.append(writer)  # collecting a writer closes its connection
         self.stack.callback(writer.transport.abort)
         writer.write(sent)
         return reader, writer

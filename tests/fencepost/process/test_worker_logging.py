@@ -105,9 +105,6 @@ structlog.contextvars.clear_contextvars()
     ids=["get_active", "bytes"],
 )
 def test_a_documented_use_of_structlogs_defaults_prints_what_it_does_outside_a_worker(application, expected):
-    if "get_active" in application and not hasattr(structlog.dev.ConsoleRenderer, "get_active"):
-        pytest.skip("get_active needs structlog 25.5")
-
     def output_of(code):
         argv = [sys.executable, "-c", f"import structlog\n{code}"]
         done = subprocess.run(argv, env=ENVIRON, capture_output=True, text=True, timeout=HANG_S, check=True)

@@ -32,8 +32,7 @@ TABLES = ("head", "pools", "schedules", "runs", "attempts", "skips", "retired", 
 def saved(tmp_path_factory):
     folder = tmp_path_factory.mktemp("saved")
     with tarfile.open(ARCHIVE) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(folder)
+        archive.extractall(folder, filter="data")
     return folder
 
 

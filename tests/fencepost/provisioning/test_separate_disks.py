@@ -245,8 +245,7 @@ def test_prepare_fills_a_blank_disk_once_even_after_a_kill(home):
 def legacy(home):
     """A cluster that release 0.0.1 wrote."""
     with tarfile.open(ARCHIVE) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(home / "saved")
+        archive.extractall(home / "saved", filter="data")
     cluster_id = tables(home / "saved/data/node1")["head"][0]["cluster_id"]
     folder = home / "before/c"
     assert main(["init", str(folder), f"--cluster-id={cluster_id}", f"--base-port={free_base_port(3)}"]) == 0

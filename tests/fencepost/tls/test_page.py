@@ -63,7 +63,7 @@ def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_c
         voter.load_certificate(authority.issue(request, name="node1", role="voter", now_ms=now_ms()), key)
         worker.load_certificate((files / "worker1.pem").read_bytes(), b"")
         for context in (worker.client, voter.for_workers):
-            context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
+            context.verify_flags |= ssl.VERIFY_X509_STRICT  # as in a default context
         return worker.client, voter.for_workers
 
     if first_ca == "init":

@@ -90,12 +90,11 @@ def socket_pair(family=socket.AF_UNIX, *args, create=socket.socketpair):
 def imitate(system):
     selectors.DefaultSelector, socket.socketpair = selectors.SelectSelector, socket_pair
     hide_names(LINUX_NAMES)
-    if hasattr(os, "process_cpu_count"):
-        os.process_cpu_count = os.cpu_count  # as `os` defines it where `sched_getaffinity` is missing
+    os.process_cpu_count = os.cpu_count  # as `os` defines it where `sched_getaffinity` is missing
     sysconfig.get_config_vars()
     for name in ("asyncio", "multiprocessing.pool", "tempfile", "uuid", "getpass", "zoneinfo", "urllib.request"):
         importlib.import_module(name)  # the standard library would look for the other system's own modules
-    sys.modules["asyncio"].new_event_loop().close()  # from Python 3.14, the first loop chooses the system's kind
+    sys.modules["asyncio"].new_event_loop().close()  # the first loop chooses the system's kind
     os.stat, os.lstat, os.readlink = map(without_linux_paths, (os.stat, os.lstat, os.readlink))
     access = os.access
     os.access = lambda path, *args, **kwargs: not str(path).startswith("/proc") and access(path, *args, **kwargs)

@@ -290,7 +290,7 @@ class PodApi:
         if not loaded.host.startswith("https://"):
             raise config.ConfigException("the cluster's server must be an https:// URL")
         loaded.trust_env = False  # ignore ambient proxies and .netrc; a kubeconfig can set proxy-url
-        loaded.disable_strict_ssl_verification = True  # Python 3.13 would reject cluster CAs without key identifiers
+        loaded.disable_strict_ssl_verification = True  # it would reject cluster CAs without key identifiers
         self._host, self._authorization = loaded.host, loaded.api_key.get("BearerToken", "").strip()
         tls_files = [Path(name).read_bytes() for name in (loaded.ssl_ca_cert, loaded.cert_file) if name]  # noqa: ASYNC240 - small files
         if self._client is None or tls_files != self._tls_files:

@@ -27,7 +27,7 @@ def separate_context(run: Run) -> AbstractContextManager[object]:
     _copy_decimal_context()
     _copy_asgiref_locals()
     caches = _find("django.core.cache", "caches")
-    has_caches = _is_django_configured() and hasattr(caches, "__delitem__")  # from Django 3.2
+    has_caches = _is_django_configured() and caches is not None
     with ExitStack() as stack:
         if _is_django_configured():
             _drop_database_connections()
@@ -77,7 +77,7 @@ def _is_django_configured() -> bool:
 def _drop_database_connections() -> None:
     """Make Django create new connections on an event loop. Elsewhere they belong to a thread, and are not inherited."""
     connections = _find("django.db", "connections")
-    if connections is None or _find("django", "VERSION") < (4, 1):  # it cannot list them without creating them
+    if connections is None:
         return
     if _find("asyncio", "_get_running_loop")() is not None:
         for each in connections.all(initialized_only=True):

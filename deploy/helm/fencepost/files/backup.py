@@ -44,7 +44,7 @@ def open_api() -> aiohttp.ClientSession:
         host = f"[{host}]"
     token = (SERVICE_ACCOUNT / "token").read_text().strip()
     tls = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
-    # Python 3.13 began to require certificate extensions that the CAs of older clusters lack.
+    # Strict verification requires certificate extensions that the CAs of older clusters lack.
     tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return aiohttp.ClientSession(
         f"https://{host}:{os.environ['KUBERNETES_SERVICE_PORT']}",
@@ -83,8 +83,7 @@ async def forward(
     """Connect a local client to a voter. On an error, log it and disconnect, so that the client tries the next."""
     namespace = (SERVICE_ACCOUNT / "namespace").read_text().strip()
     path = f"/api/v1/namespaces/{namespace}/pods/{pod}/portforward?ports={MANAGEMENT_PORT}"
-    # Python 3.11 logs a traceback for a handler that is cancelled at exit.
-    with closing(writer), suppress(asyncio.CancelledError):
+    with closing(writer):
         try:
             async with api.ws_connect(path, protocols=[PROTOCOL]) as tunnel:
                 sending = asyncio.create_task(send_requests(reader, tunnel))  # noqa: TID251 - cancelled below

@@ -74,7 +74,7 @@ def parameter_type(function: Any, name: str) -> DeclaredType:
 
 @lru_cache(maxsize=1_024)
 def _parameter_types(function: FunctionType) -> dict[str, DeclaredType]:
-    deferred = getattr(function, "__annotate__", None)  # from Python 3.14, reading the annotations runs this
+    deferred = function.__annotate__  # reading the annotations runs this
     if deferred is not None and any(each.opname.startswith("CALL") for each in dis.get_instructions(deferred)):
         return {}
     code = function.__code__

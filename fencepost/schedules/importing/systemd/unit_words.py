@@ -12,10 +12,7 @@ from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.schedules.importing.systemd import unit_names
 from fencepost.schedules.importing.systemd.unit_files import Unit
 
-# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
-_WORD: Final = re.compile(
-    r"""((?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.|(?!))*+"|'(?:[^'\\]|\\.|(?!))*+'|(?!))++)|\S""", re.DOTALL | re.ASCII
-)
+_WORD: Final = re.compile(r"""((?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+')++)|\S""", re.DOTALL | re.ASCII)
 _PART: Final = re.compile(r""""((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|((?:[^"'\\]|\\.)+)""", re.DOTALL)
 _ESCAPE: Final = re.compile(
     r"(?:\\x[89a-fA-F][0-9a-fA-F]|\\[23][0-7]{2})+"  # the bytes of non-ASCII characters

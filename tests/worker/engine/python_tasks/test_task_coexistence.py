@@ -20,12 +20,6 @@ from fencepost import detached
 from tests.support.handoffs import HANDOFFS, Job, cancel_during
 from tests.support.tasks import outcome_of
 
-needs_eager_tasks = pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
-needs_eager_uvloop = pytest.mark.skipif(
-    sys.version_info[:2] == (3, 13),
-    reason="uvloop 0.24 passes eager_start, which the eager task factory of Python 3.13 rejects, even without a worker",
-)
-
 
 @pytest.mark.host
 @pytest.mark.parametrize("order", ["before", "after"])
@@ -120,9 +114,8 @@ async def request_through_middleware():
     return sent[0]["status"]
 
 
-@needs_eager_tasks
 @pytest.mark.parametrize("is_eager_first", [True, False])
-@pytest.mark.parametrize("loop", ["asyncio", pytest.param("uvloop", marks=[pytest.mark.host, needs_eager_uvloop])])
+@pytest.mark.parametrize("loop", ["asyncio", pytest.param("uvloop", marks=pytest.mark.host)])
 def test_anyio_works_under_an_eager_task_factory(tmp_path, loop, is_eager_first):
     async def work(_):
         return await request_through_middleware()
@@ -137,7 +130,6 @@ def test_anyio_works_under_an_eager_task_factory(tmp_path, loop, is_eager_first)
     import_module(loop).run(application())
 
 
-@needs_eager_tasks
 @pytest.mark.parametrize("name", ["asyncio_task", "shield", "to_thread", "anyio", "thread"])
 async def test_tracking_works_under_an_eager_task_factory(tmp_path, name):
     asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)

@@ -166,7 +166,6 @@ def test_unused_annotations_and_injected_defaults_are_ignored(caplog):
     assert not caplog.records
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at definition")
 def test_unquoted_typing_only_annotations():
     def work(run: Absent, day: date, other: Absent): ...  # noqa: F821
 

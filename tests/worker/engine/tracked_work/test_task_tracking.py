@@ -109,7 +109,7 @@ async def kill_asyncio_shell_and_fail(folder, job):
 
 
 async def test_children_of_a_killed_asyncio_shell_stay_tracked(tmp_path, job, monkeypatch):
-    """From Python 3.13, asyncio signals the process without its `Popen`."""
+    """asyncio signals the process without its `Popen`."""
     monkeypatch.setattr(subprocess.Popen, "kill", lambda process: os.kill(process.pid, signal.SIGKILL))
     await kill_asyncio_shell_and_fail(tmp_path, job)
 
