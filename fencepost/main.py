@@ -6,11 +6,12 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from fencepost.cli.parser import Help
-from fencepost.cli.platforms import require_platform
 from fencepost.cli.stdio import warn, write_stderr, write_stdout
 from fencepost.cluster.errors import Unfit
 from fencepost.commands import parser
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
+lazy from fencepost.cli.platforms import require_platform
+lazy from fencepost.cli.remote import run_api_command, tune_for_long_lists
 
 INTERRUPTED = 130  # the shell's convention for SIGINT
 
@@ -53,8 +54,9 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process:
 
     With `owns_process`, an API command also sets the garbage collection threshold and thread switch interval.
     """
+    named = words[1:] if words[:1] == ["help"] else words
     try:
-        arguments = parser(words[0] if words else None).parse_words(words)
+        arguments = parser(named[0] if named else "--help").parse_words(words)
     except Help as help_text:
         write_stdout(str(help_text))
         return Exit.DONE
@@ -62,8 +64,6 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str], *, owns_process:
     if "do" not in arguments:
         exit_code: int = arguments.main(arguments)
         return exit_code
-    from fencepost.cli.remote import run_api_command, tune_for_long_lists  # noqa: PLC0415 - loads the API client
-
     if owns_process:
         tune_for_long_lists()
     return run_api_command(arguments, environ)

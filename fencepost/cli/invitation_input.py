@@ -1,6 +1,7 @@
 """Reads an invitation from a pipe, a file or a terminal, however its lines are wrapped."""
 
 import sys
+import termios
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO
@@ -9,9 +10,6 @@ from fencepost.cli.stdio import write_stderr
 from fencepost.config.invitation import MAX_CHARS, IncompleteInvitation, Invitation
 from fencepost.errors import InputError
 from fencepost.text import NotText, decode_text
-
-if sys.platform != "win32":  # there, this module is imported only to print help
-    import termios
 
 
 def read_invitation() -> Invitation:

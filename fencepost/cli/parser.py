@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias, override
 
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.errors import InputError
@@ -57,10 +57,11 @@ class Parser(argparse.ArgumentParser):
         self.register("action", None, _StoreOnce)
         self.examples: Sequence[str] = ()
 
-    def format_help(self) -> str:
+    @override
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         """Return the help text, followed by the examples, which must not be wrapped."""
         examples = "".join(f"  {line}\n" for line in self.examples)
-        return super().format_help() + (f"\nexamples:\n{examples}" if examples else "")
+        return super().format_help(formatter) + (f"\nexamples:\n{examples}" if examples else "")
 
     def error(self, message: str) -> NoReturn:
         """Raise a one-line InputError instead of printing the usage."""

@@ -9,27 +9,26 @@ import time
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TextIO
+lazy import msvcrt
+lazy import termios
+
+lazy from rich.console import Console
 
 from fencepost.cli.output import Page, plain
 from fencepost.client.formatting import printable
 from fencepost.errors import Exit, OutputError
+lazy from fencepost.cli.terminal import Terminal, count_rows
 
 
 def render_page(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` says
     """Return a page as text, styled if standard output is a terminal. `local` selects local time over UTC."""
     if sys.stdout is None or not sys.stdout.isatty():
         return plain(page, local)
-    from rich.console import Console  # noqa: PLC0415 - only a terminal needs it
-
-    from fencepost.cli.terminal import Terminal  # noqa: PLC0415 - the same
-
     return Terminal(Console(), datetime.fromtimestamp(time.time_ns() / 1e9, UTC), local).render(page)
 
 
 def fits_terminal(page: Page) -> bool:
     """Return whether the terminal can show all of a page at once."""
-    from fencepost.cli.terminal import count_rows  # noqa: PLC0415 - only a terminal needs it
-
     columns, rows = shutil.get_terminal_size()
     return count_rows(render_page(page, local=False), columns) <= rows
 
@@ -62,13 +61,9 @@ def ask_line(prompt: str) -> str | None:
 def _discard_typed_input() -> None:
     """Keep a repeated key, or the rest of a paste, from answering a question that nobody has read."""
     if sys.platform == "win32":
-        import msvcrt  # noqa: PLC0415 - only Windows has it
-
         while msvcrt.kbhit():
             msvcrt.getwch()
     else:
-        import termios  # noqa: PLC0415 - Windows lacks it
-
         try:
             termios.tcdrain(sys.stdout)  # a slow terminal may not have shown the question yet
             termios.tcflush(sys.stdin, termios.TCIFLUSH)

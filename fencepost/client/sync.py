@@ -21,6 +21,7 @@ from fencepost.failover.selector import VoterSelector
 from fencepost.failover.threads import call_in_background
 from fencepost.models.calls import Change, Read
 from fencepost.models.status.cluster import StatusForm
+from fencepost.tls.ssl_errors import describe_ssl_error
 
 T = TypeVar("T")
 
@@ -202,14 +203,8 @@ def http_client(
         cluster_ca: the URLs are listeners with certificates from the cluster's CA; selects the advice in TLS errors.
         unreachable_advice: see `Client`.
     """
-
-    def describe(error: ssl.SSLError) -> str:
-        from fencepost.tls.faults import describe_tls_error  # noqa: PLC0415 - loads aiohttp, which is slow
-
-        return describe_tls_error(error, cluster_ca=cluster_ca) or str(error)
-
     selector = VoterSelector(config.management_urls, retry.mono_s)
-    transport = HttpTransport(selector, config.token, tls, describe)
+    transport = HttpTransport(selector, config.token, tls, partial(describe_ssl_error, cluster_ca=cluster_ca))
     return Client(
         selector,
         partial(transport.send_once, sink=sink),

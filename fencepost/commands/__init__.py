@@ -3,42 +3,100 @@
 Each module's `register` adds its commands to the parser. A command sets one of two handlers:
 
 - `do(arguments, shell)` calls the management API, and also works on a runner's standard input and in MCP;
-- `main(arguments)` uses this process's files and streams. It imports slow modules only when it runs, so that the whole
-  parser is quick to build and a configuration error is reported at once.
+- `main(arguments)` uses this process's files and streams.
+
+A voter runs `do` handlers long after it has started, so only a command line may reach a `lazy` import.
 """
 
 import argparse
 import textwrap
 from collections.abc import Sequence
 from importlib import import_module
-from typing import Final
+from typing import Final, override
+lazy from importlib.metadata import version
 
 from fencepost.cli.examples import EXAMPLES
-from fencepost.cli.parser import Help, Parser, summary
+from fencepost.cli.parser import Help, Parser
 
 GROUPS: Final = {
-    "Get started": ("dev", "up", "import", "validate", "schema", "completion", "docs"),
-    "Manage schedules": ("apply", "schedules", "next", "enable", "disable", "delete", "calendar"),
-    "Run and inspect jobs": ("runs", "show", "why", "logs", "trigger", "backfill", "cancel", "rerun"),
-    "One-off jobs": ("jobs", "job", "tasks"),
-    "Webhooks and notifications": ("endpoints", "deliveries", "redeliver", "endpoint", "webhook", "notify"),
-    "Monitor": ("status", "events", "top", "doctor", "console", "mcp"),
-    "Operate a cluster": ("init", "runner", "worker", "drain", "undrain", "grow", "migrate", "backup"),
-    "Manage access": ("credentials", "credential", "join"),
-    "Recover from incidents": (
-        "recover",
-        "decisions",
-        "unknown",
-        "freeze",
-        "unfreeze",
-        "attest",
-        "resolve",
-        "clock",
-        "voter",
-        "restore",
-    ),
+    "Get started": {
+        "dev": "Run a schedule file on this machine and print each result",
+        "up": "Run a schedule file on this machine as a service",
+        "import": "Convert cron, systemd, Kubernetes or dkron jobs",
+        "validate": "Check schedule files and Python declarations without a cluster",
+        "schema": "Print the JSON Schema of schedule files, for editors",
+        "completion": "Print a shell completion script",
+        "docs": "Read or search the manual",
+    },
+    "Manage schedules": {
+        "apply": "Create or update schedules from files or code, atomically",
+        "schedules": "List schedules with their next run, last result and health",
+        "next": "List the next occurrences of a schedule",
+        "enable": "Resume a paused schedule",
+        "disable": "Pause a schedule",
+        "delete": "Delete a schedule",
+        "calendar": "Generate date lists for schedules to exclude",
+    },
+    "Run and inspect jobs": {
+        "runs": "List runs and skipped occurrences, newest first",
+        "show": "Show a run, a job, or a schedule's or endpoint's definition",
+        "why": "Explain why each occurrence did or did not run",
+        "logs": "Print the output of a running or finished job",
+        "trigger": "Run a schedule once, now",
+        "backfill": "Run past occurrences that never launched",
+        "cancel": "Cancel a run, or all that match filters",
+        "rerun": "Start a finished run again, or all that match filters",
+    },
+    "One-off jobs": {
+        "jobs": "List one-off jobs",
+        "job": "Show, postpone or cancel a one-off job",
+        "tasks": "Count the last 24 hours' one-off jobs by task",
+    },
+    "Webhooks and notifications": {
+        "endpoints": "List webhook endpoints with their health and backlog",
+        "deliveries": "List undelivered webhooks and their last responses",
+        "redeliver": "Send webhooks again",
+        "endpoint": "Enable or delete a webhook endpoint",
+        "webhook": "Test a webhook receiver during development",
+        "notify": "List or test notification rules",
+    },
+    "Monitor": {
+        "status": "Show cluster health, voters, workers and open problems",
+        "events": "Show the audit log, newest first",
+        "top": "Watch problems and running, upcoming and finished jobs",
+        "doctor": "Diagnose problems on this host and suggest fixes",
+        "console": "Serve the web console",
+        "mcp": "Serve MCP tools to AI agents on standard input and output",
+    },
+    "Operate a cluster": {
+        "init": "Create the configuration and credentials of a new cluster",
+        "runner": "Run a voter and its scheduler",
+        "worker": "Run a worker, or invite a new one",
+        "drain": "Stop assigning work to a worker",
+        "undrain": "Resume assigning work to a drained worker",
+        "grow": "Convert a stopped single voter into a three-voter cluster",
+        "migrate": "Convert the data of a stopped cluster from release 0.0.1",
+        "backup": "Write a backup of the cluster state and verify it",
+    },
+    "Manage access": {
+        "credentials": "List credentials with their roles, pools and creators",
+        "credential": "Add, rotate or revoke credentials cluster-wide",
+        "join": "Redeem an invitation on this host",
+    },
+    "Recover from incidents": {
+        "recover": "Answer questions to recover Unknown, failed and skipped work",
+        "decisions": "List the work that awaits a decision",
+        "unknown": "List attempts that are not confirmed stopped",
+        "freeze": "Stop launching work in all namespaces",
+        "unfreeze": "Resume launching work",
+        "attest": "Record a person's confirmation that work has stopped",
+        "resolve": "Record that unsuccessful work was done, or is not needed",
+        "clock": "Resume scheduling after a clock step",
+        "voter": "Set up a voter's host, or replace its lost disk",
+        "restore": "Rebuild all voters from a backup",
+    },
 }
-"""The commands, as `fencepost --help` lists them."""
+"""The commands and their summaries, so that `fencepost --help` imports none of them."""
 
 MODULES: Final = {name: name for names in GROUPS.values() for name in names} | {
     "credential": "credentials",
@@ -69,7 +127,7 @@ def parser(command: str | None = None) -> Parser:
     )
     root.add_argument("--version", action=_Version, help="print the version")
     commands = root.add_subparsers(dest="command", required=True, metavar="COMMAND", parser_class=Parser)
-    if command == "--version":  # it ends the parsing, so no command is needed
+    if command in {"-h", "--help", "--version"}:  # these end the parsing, so no command is needed
         return root
     for module in [MODULES[command]] if command in MODULES else dict.fromkeys(MODULES.values()):
         import_module(f"{__name__}.{module}").register(commands)
@@ -84,11 +142,11 @@ def parser(command: str | None = None) -> Parser:
 class _RootParser(Parser):
     """The top-level parser; argparse itself can only list commands in one block."""
 
-    def format_help(self) -> str:
-        summaries = {each.prog.split()[-1]: summary(each.description or "") for each in self.commands}
+    @override
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         groups = [
-            "\n".join([f"{title}:", *(f"  {name:<13}{summaries[name]}" for name in names)])
-            for title, names in GROUPS.items()
+            "\n".join([f"{title}:", *(f"  {name:<13}{summary}" for name, summary in summaries.items())])
+            for title, summaries in GROUPS.items()
         ]
         hint = f"Run `{self.prog} COMMAND --help` for options and examples, and\n`{self.prog} docs WORD...` to search the manual."
         exit_codes = textwrap.fill(self.epilog or "", width=79)
@@ -102,6 +160,4 @@ class _Version(argparse.Action):
         super().__init__(option_strings, dest, nargs=0, default=argparse.SUPPRESS, help=help)
 
     def __call__(self, *_: object) -> None:
-        from importlib.metadata import version
-
         raise Help(f"fencepost {version('fencepost')}")

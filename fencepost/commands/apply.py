@@ -15,7 +15,6 @@ from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.text import change_text
 from fencepost.client import api
-from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.formatting import cell
 from fencepost.client.results import Result
 from fencepost.client.stored_definitions import fetch_definitions
@@ -30,6 +29,7 @@ from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
+lazy from fencepost.client.application.declared_schedules import declared_entries
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 

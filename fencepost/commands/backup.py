@@ -37,6 +37,7 @@ from fencepost.fsync import sync_folder
 from fencepost.models.calls import Read
 from fencepost.models.status.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import format_timestamp, is_job
+lazy from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
 MAX_KEPT: Final = 10_000
 _SYNC_REFUSALS: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOSYS, errno.EBADF, errno.EACCES, errno.EPERM})
@@ -162,8 +163,6 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
 
     The tables lag the log, so the remaining entries are applied to a temporary copy. Warns if that fails.
     """
-    from fencepost.runner.checkpoint.apply.machine import Checkpoint
-
     require_disk(data_dir)
     with ExitStack() as stack:
         stack.callback(FolderLock.take(data_dir).release)

@@ -5,7 +5,7 @@ from argparse import Namespace
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.stdio import use_utf8_stdout, write_stdout
 from fencepost.errors import Exit
-from fencepost.schedules.public_holidays import holidays_file_text, parse_years
+lazy from fencepost.schedules.public_holidays import holidays_file_text, parse_years
 
 
 def register(commands: Commands) -> None:

@@ -4,7 +4,7 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
-import shtab
+lazy import shtab
 
 from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import write_stdout

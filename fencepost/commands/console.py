@@ -4,6 +4,9 @@ from argparse import Namespace
 from pathlib import Path
 
 from fencepost.cli.parser import Commands, add_command
+lazy from fencepost.config.console_file import load_console
+lazy from fencepost.console import server
+lazy from fencepost.process.system import raise_gc_threshold
 
 
 def register(commands: Commands) -> None:
@@ -16,13 +19,6 @@ def register(commands: Commands) -> None:
 
 
 def _serve(arguments: Namespace) -> int:
-    from fencepost.process.system import raise_gc_threshold  # first, because its package loads structlog without `rich`
-
-    # isort: split
-    from fencepost.config.console_file import load_console
-
+    raise_gc_threshold()  # first: its package loads structlog without `rich`, and collections would scan later imports
     config = load_console(arguments.config)
-    raise_gc_threshold()  # before the imports, whose objects each collection would scan
-    from fencepost.console import server
-
     return server.run(config)

@@ -6,6 +6,7 @@ from pathlib import Path
 from fencepost.cli.parser import Commands, add_command, add_tasks_option
 from fencepost.cli.stdio import write_stdout
 from fencepost.errors import InputError
+lazy from fencepost.process.dev import log_relay, one_machine
 
 
 def register(commands: Commands) -> None:
@@ -35,8 +36,6 @@ def register(commands: Commands) -> None:
 def _serve(arguments: Namespace) -> int:
     if arguments.file is None and not arguments.tasks:
         raise InputError(f"a schedule file or --tasks MODULE is required (see `fencepost {arguments.command} --help`)")
-    from fencepost.process.dev import log_relay, one_machine
-
     if arguments.command == "dev":
         return one_machine.run(arguments.file, arguments.data, write_stdout, live=True, modules=arguments.tasks)
     with log_relay.queued_stdout() as write:

@@ -5,12 +5,15 @@ import textwrap
 from argparse import Namespace
 from pathlib import Path
 from typing import Final
+lazy import pydoc
+lazy import sqlite3
 
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.stdio import is_terminal, warn, write_stdout
 from fencepost.errors import Exit, Failure
 from fencepost.manual import pages
 from fencepost.manual.text import format_page
+lazy from fencepost.manual.search import search
 
 MAX_HITS: Final = 6
 MAX_COLUMNS: Final = 100
@@ -58,18 +61,12 @@ def _print_page(path: Path, anchor: str) -> None:
         text += "\n\nOpen a page with `fencepost docs PAGE`, or search with `fencepost docs WORD...`."
     text = text.removesuffix("\n")
     if size is not None and text.count("\n") >= size.lines:
-        import pydoc
-
         pydoc.pager(f"{text}\n")
     else:
         write_stdout(text)
 
 
 def _print_hits(query: str) -> None:
-    import sqlite3
-
-    from fencepost.manual.search import search
-
     try:
         hits = search(pages.all_pages(), query, MAX_HITS)
     except sqlite3.OperationalError as error:

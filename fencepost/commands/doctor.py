@@ -6,7 +6,7 @@ from argparse import Namespace
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from fencepost.cli.output import Bad, Good, Part, Warn, as_json
 from fencepost.cli.parser import Commands, add_command
@@ -15,9 +15,8 @@ from fencepost.cli.stdio import render_page, write_stdout
 from fencepost.client.formatting import plural
 from fencepost.config.layout import FOLDER
 from fencepost.errors import Exit
-
-if TYPE_CHECKING:
-    from fencepost.doctor.checks import Finding
+lazy from fencepost.doctor.checks import Finding, evaluate
+lazy from fencepost.doctor.collect import Clocks, collect_facts, collect_secret_facts, probed_urls
 
 _KINDS: Final[dict[str, type[str]]] = {"good": Good, "note": Warn, "wrong": Bad}
 
@@ -44,9 +43,6 @@ def register(commands: Commands) -> None:
 
 def run_doctor(arguments: Namespace) -> Exit:
     """Diagnose this host's configuration, probing voters and disks; print the findings, return 1 on a failure."""
-    from fencepost.doctor.checks import evaluate
-    from fencepost.doctor.collect import Clocks, collect_facts, collect_secret_facts
-
     clocks = Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)
     facts = [] if arguments.config else [*collect_secret_facts(os.environ, clocks)]
     if not facts or os.environ.get("FENCEPOST_CONFIG"):
@@ -64,8 +60,6 @@ def _default_doctor_folders() -> list[Path]:
     Raises:
         InputError: the working directory's cannot be trusted. Each of its files counts, since all are probed.
     """
-    from fencepost.doctor.collect import probed_urls
-
     if config := os.environ.get("FENCEPOST_CONFIG"):
         return [Path(config).parent]
     local = Path(FOLDER)

@@ -10,6 +10,8 @@ from fencepost.cli.stdio import report_done
 from fencepost.commands.init import host_argument
 from fencepost.config.layout import FOLDER
 from fencepost.errors import Exit
+lazy from fencepost.process.dev.one_machine import is_port_free
+lazy from fencepost.provisioning import grow
 
 
 def register(commands: Commands) -> None:
@@ -25,9 +27,6 @@ def register(commands: Commands) -> None:
 
 
 def grow_cluster(arguments: Namespace) -> Exit:
-    from fencepost.process.dev.one_machine import is_port_free
-    from fencepost.provisioning import grow
-
     host = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_port_free)
     next_steps = grow.grow(arguments.folder, arguments.host, host)
     return report_done(next_steps, f"converted {arguments.folder} to three voters")

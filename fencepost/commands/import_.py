@@ -10,6 +10,8 @@ from fencepost.cli.arguments import schedule_name
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.stdio import use_utf8_stdout, warn, write_stdout
 from fencepost.errors import Exit, InputError
+lazy from fencepost.schedules.importing import files, formats, host
+lazy from fencepost.schedules.importing.job import Defaults
 
 
 def register(commands: Commands) -> None:
@@ -67,9 +69,6 @@ def import_jobs(arguments: Namespace) -> Exit:
 
     Printing raises InputError if the jobs need more than one file.
     """
-    from fencepost.schedules.importing import files, formats, host
-    from fencepost.schedules.importing.job import Defaults
-
     namespace = arguments.namespace and schedule_name(f"{arguments.namespace}/x", "namespace").namespace
     system = False if arguments.user else arguments.system or files.is_system_crontab(arguments.file) or None
     defaults = Defaults(

@@ -14,13 +14,13 @@ from fencepost.cli.stdio import report_done, warn
 from fencepost.commands.join import add_host_options, address_argument
 from fencepost.config.address import HIGHEST_PORT
 from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK, MAX_WORKERS, VOTERS, Layout, display_name
-from fencepost.config.packaged import service_of
 from fencepost.errors import Exit, InputError
 from fencepost.manual import cite
-from fencepost.process.voter.host_setup import HostSetup
-from fencepost.provisioning import init, remote_access
-from fencepost.provisioning.local_worker import worker_config
-from fencepost.provisioning.requirements import kernel_warning
+lazy from fencepost.config.packaged import service_of
+lazy from fencepost.process.voter.host_setup import HostSetup
+lazy from fencepost.provisioning import init, remote_access
+lazy from fencepost.provisioning.local_worker import worker_config
+lazy from fencepost.provisioning.requirements import kernel_warning
 
 
 def register(commands: Commands) -> None:

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from fencepost.cli.arguments import name_argument
-from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.secret_contents import build_client_secret, choose_consoles
 from fencepost.cli.stdio import report_done, warn
@@ -19,9 +18,7 @@ from fencepost.client.blocking_http import FileSink
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.commands.credentials import SecretLost, add_console_options, add_destination, print_secret, prints_secret
 from fencepost.config.address import WILDCARDS, advertised_host_error
-from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import VOTER, Invitation
-from fencepost.config.packaged import start_command
 from fencepost.config.secret import ClientSecret, Secret, WorkerSecret, only_certificates
 from fencepost.errors import Exit, Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.access.credentials import JOIN_CLUSTER, JoinBody
@@ -33,12 +30,17 @@ from fencepost.models.access.voter_invitations import (
     VoterFiles,
 )
 from fencepost.models.calls import Change
-from fencepost.process.local_address import is_local
-from fencepost.process.voter.host_setup import HostSetup
-from fencepost.provisioning import join, remote_access
-from fencepost.provisioning.join_voter import VoterJoin
-from fencepost.provisioning.local_worker import worker_config
 from fencepost.runner.ids import uuid7
+lazy from fencepost.cli.invitation_input import read_invitation
+lazy from fencepost.config.client_file import ClientConfig
+lazy from fencepost.config.packaged import start_command
+lazy from fencepost.process.local_address import is_local
+lazy from fencepost.process.voter.host_setup import HostSetup
+lazy from fencepost.provisioning import join, remote_access
+lazy from fencepost.provisioning.join_voter import VoterJoin
+lazy from fencepost.provisioning.local_worker import worker_config
+lazy from fencepost.tls.authority import CertificateError, new_key_and_csr
+lazy from fencepost.tls.contexts import TlsContexts
 
 T = TypeVar("T")
 
@@ -222,9 +224,6 @@ class JoinUncertain(Uncertain):
 
 def _trust(ca: str) -> ssl.SSLContext:
     """Return a context that trusts only `ca`; raises InputError."""
-    from fencepost.tls.authority import CertificateError
-    from fencepost.tls.contexts import TlsContexts
-
     try:
         return TlsContexts(ca.encode()).client
     except CertificateError as error:
@@ -233,8 +232,6 @@ def _trust(ca: str) -> ssl.SSLContext:
 
 def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
     """Return a new private key, its signing request and a context that trusts only `ca`; raises InputError."""
-    from fencepost.tls.authority import new_key_and_csr
-
     key, request = new_key_and_csr()
     return key, request.decode("ascii"), _trust(ca)
 

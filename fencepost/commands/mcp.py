@@ -11,6 +11,7 @@ from fencepost.cli.remote import find_config
 from fencepost.cli.shell import DEFAULT_CONFIG
 from fencepost.commands import parser
 from fencepost.errors import Exit, InputError
+lazy from fencepost.mcp import server
 
 
 def register(commands: Commands) -> None:
@@ -41,12 +42,12 @@ def serve_mcp(arguments: Namespace) -> Exit:
     if arguments.recovery is not None and not arguments.allow_changes:
         raise InputError("--recovery requires --allow-changes, because an attestation is a change")
     try:
-        from fencepost.mcp import server
+        run_server = server.run
     except ImportError as error:
         raise InputError(
             f"the MCP library is missing from {sys.prefix}; reinstall Fencepost with its `mcp` extra, using the tool that"
             " installed it. In a checkout: `uv tool install --force '.[mcp]'`, `pipx install --force '.[mcp]'` or"
             f" `{shlex.quote(sys.executable)} -m pip install '.[mcp]'`"
         ) from error
-    server.run(parser(), find_config(arguments, os.environ), arguments.recovery, allow_changes=arguments.allow_changes)
+    run_server(parser(), find_config(arguments, os.environ), arguments.recovery, allow_changes=arguments.allow_changes)
     return Exit.DONE

@@ -9,6 +9,8 @@ from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.stdio import report_done
 from fencepost.errors import Exit
 from fencepost.manual import cite
+lazy from fencepost.process.dev.one_machine import is_reachable
+lazy from fencepost.provisioning.legacy.migrate import migrate
 
 
 def register(commands: Commands) -> None:
@@ -23,8 +25,5 @@ def register(commands: Commands) -> None:
 
 
 def migrate_cluster(arguments: Namespace) -> Exit:
-    from fencepost.process.dev.one_machine import is_reachable
-    from fencepost.provisioning.legacy.migrate import migrate
-
     report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     return report_done(report, f"migrated {arguments.folder}")

@@ -11,6 +11,10 @@ from fencepost.cli.shell import DEFAULT_CONFIG
 from fencepost.cli.stdio import ask_line, fits_terminal, is_terminal, render_page, write_stdout
 from fencepost.errors import Exit, InputError
 from fencepost.runner.ids import uuid7
+lazy from fencepost.cli.recover.accounts import open_accounts
+lazy from fencepost.cli.recover.dialog import Dialog
+lazy from fencepost.cli.recover.session import Scope, Session
+lazy from fencepost.cli.recover.steps import recover
 
 
 def register(commands: Commands) -> None:
@@ -36,11 +40,6 @@ def _recover(arguments: Namespace) -> Exit:
             "`fencepost recover` asks a person questions, so it needs a terminal (with ssh add -t, and with docker or"
             " kubectl exec add -it); in a script, use `fencepost unknown --json` and `fencepost attest`"
         )
-    from fencepost.cli.recover.accounts import open_accounts
-    from fencepost.cli.recover.dialog import Dialog
-    from fencepost.cli.recover.session import Scope, Session
-    from fencepost.cli.recover.steps import recover
-
     scope = Scope.parse(arguments.scope, arguments.namespace)
     dialog = Dialog(
         write=lambda page: write_stdout(render_page(page, local=False)),

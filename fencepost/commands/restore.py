@@ -11,6 +11,11 @@ from fencepost.commands.attest import add_attestation_options
 from fencepost.commands.init import host_argument
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
+lazy from fencepost.doctor.host import port_state
+lazy from fencepost.process.dev.one_machine import is_reachable
+lazy from fencepost.process.voter import systemd
+lazy from fencepost.provisioning import remote_access, restore
+lazy from fencepost.provisioning.restore_placement import plan_placement
 
 
 def register(commands: Commands) -> None:
@@ -42,10 +47,6 @@ def register(commands: Commands) -> None:
 
 def restore_cluster(arguments: Namespace) -> Exit:
     """Rebuild every voter's data directory from a backup, move the old ones aside and print the next steps."""
-    from fencepost.process.dev.one_machine import is_reachable
-    from fencepost.process.voter import systemd
-    from fencepost.provisioning import remote_access, restore
-
     hosts = dict(arguments.host)
     if len(hosts) < len(arguments.host):
         raise InputError("--host: a voter is repeated; give each one address")
@@ -68,10 +69,6 @@ def restore_cluster(arguments: Namespace) -> Exit:
 
 def _startable_files(folder: Path, hosts: dict[str, str]) -> list[Path]:
     """Return the configurations of this host's voters; raise InputError if their services could not start."""
-    from fencepost.doctor.host import port_state
-    from fencepost.process.voter import systemd
-    from fencepost.provisioning.restore_placement import plan_placement
-
     placement = plan_placement(folder, hosts)
     for file in placement.local_files:
         systemd.require_startable("runner", file)

@@ -8,6 +8,9 @@ from fencepost.cli.parser import Commands, add_command
 from fencepost.commands import parser
 from fencepost.config.files import load_node
 from fencepost.config.packaged import refuse_root_by_hand
+lazy from fencepost.process.system import raise_gc_threshold
+lazy from fencepost.process.voter import runner_process
+lazy from fencepost.stdin.standard_input import StandardInput
 
 
 def register(commands: Commands) -> None:
@@ -23,14 +26,9 @@ def register(commands: Commands) -> None:
 def _serve(arguments: Namespace) -> int:
     config = load_node(arguments.config)
     refuse_root_by_hand("runner", config.name, config.data_dir)
-    from fencepost.process.system import raise_gc_threshold
-
-    raise_gc_threshold()  # before the imports, whose objects each collection would scan
-    from fencepost.process.voter import runner_process
+    raise_gc_threshold()  # before the lazy imports, whose objects each collection would scan
 
     def load_input() -> runner_process.OpenInput:
-        from fencepost.stdin.standard_input import StandardInput
-
         return partial(StandardInput, parser())
 
     return runner_process.run(config, arguments.config, load_input, trust_clock=arguments.trust_clock)

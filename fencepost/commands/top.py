@@ -20,6 +20,7 @@ from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.schedules import UpcomingForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.ids import format_timestamp
+lazy from fencepost.cli.live import watch
 
 _ROWS: Final = 100
 _FINISHED: Final = ("Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped")
@@ -51,7 +52,6 @@ def _top(arguments: Namespace, shell: Shell) -> Exit:
     """Show the live dashboard until the user quits; raise `InputError` without a terminal."""
     if shell.confirm is None:
         raise InputError("`fencepost top` needs a terminal; use `fencepost status` in scripts")
-    from fencepost.cli.live import watch
 
     def layout(snapshot: Snapshot | None, error: str | None, height: int) -> Page:
         """Render the screen, sharing the terminal's `height` equally among its tables."""

@@ -13,10 +13,13 @@ from fencepost.cli.stdio import warn, write_stdout
 from fencepost.client.application.task_notes import task_notes
 from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
-from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
-from fencepost.schedules.validation import NextOccurrence, Report, validate
 from fencepost.worker.task import registered
+lazy from fencepost.process.code_checks import code_warnings
+lazy from fencepost.process.definitions import compare_second_import, load_definitions
+lazy from fencepost.process.source_notes import source_notes
+lazy from fencepost.schedules.json_schema import schedule_file_schema
+lazy from fencepost.schedules.validation import NextOccurrence, Report, validate
 
 
 def register(commands: Commands) -> None:
@@ -46,8 +49,6 @@ def add_declarations_option(command: Parser) -> None:
 def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: bool = False) -> ApplyBody:
     """Load the definitions that a command line names; raise InputError if it names none or they are invalid."""
     if modules:
-        from fencepost.process.definitions import load_definitions
-
         return load_definitions(files, modules, allow_empty=allow_empty)
     if not files:
         raise InputError("a schedule file or --tasks MODULE is required (see `fencepost apply --help`)")
@@ -57,8 +58,6 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 def notes_on_sources(body: ApplyBody, modules: Sequence[str]) -> list[str]:
     """Return the notes that a cluster cannot give. Files alone do not need `fencepost.process`, which loads slowly."""
     if modules:
-        from fencepost.process.source_notes import source_notes
-
         return source_notes(body, has_modules=True)
     return list(task_notes(msgspec.json.encode(body)))
 
@@ -74,9 +73,6 @@ def validate_files(arguments: Namespace) -> Exit:
         )
     report, definition_notes = validate(body, time.time_ns() // 1_000_000)
     if arguments.tasks:
-        from fencepost.process.code_checks import code_warnings
-        from fencepost.process.definitions import compare_second_import
-
         report.warnings.extend([*code_warnings(body), *compare_second_import(arguments.tasks)])
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:

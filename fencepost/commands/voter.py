@@ -17,7 +17,6 @@ from fencepost.cli.stdio import report_done, warn
 from fencepost.client import api
 from fencepost.commands.credentials import invitation_secret, print_invitation
 from fencepost.commands.join import address_argument
-from fencepost.config.files import load_node
 from fencepost.config.invitation import VOTER, Invitation
 from fencepost.config.secret import only_certificates
 from fencepost.errors import Exit
@@ -28,9 +27,11 @@ from fencepost.models.access.voter_invitations import (
     VoterInvitationsForm,
 )
 from fencepost.models.status.cluster import REPLACE_VOTER
-from fencepost.process.voter.host_setup import HostSetup
-from fencepost.provisioning import prepare, remote_access
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
+lazy from fencepost.config.files import load_node
+lazy from fencepost.doctor.collect import Clocks, peer_generation
+lazy from fencepost.process.voter.host_setup import HostSetup
+lazy from fencepost.provisioning import prepare, remote_access
 
 
 def register(commands: Commands) -> None:
@@ -120,8 +121,6 @@ def _invitations_table(listed: VoterInvitationsForm) -> Page:
 
 def prepare_voter(arguments: Namespace) -> Exit:
     """Create a voter's replacement data directory, by default with its peers' generation; print the next steps."""
-    from fencepost.doctor.collect import Clocks, peer_generation
-
     config = load_node(arguments.config)
     clocks = Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)
     generation = arguments.generation or peer_generation(config, clocks)

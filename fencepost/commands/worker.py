@@ -17,6 +17,8 @@ from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.models.access.credentials import SET_WORKER_POOLS, WorkerPoolsBody
 from fencepost.models.status.cluster import UNLIST_POOLS_HINT
 from fencepost.startup_signal import remembering_sigterm
+lazy from fencepost.process.worker import worker_process
+lazy from fencepost.provisioning.allow_users import allow_users
 
 
 def register(commands: Commands) -> None:
@@ -88,8 +90,6 @@ def _set_pools(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _allow_users(arguments: Namespace) -> int:
-    from fencepost.provisioning.allow_users import allow_users
-
     return report_done(allow_users(arguments.users.split(",")), f"allowed {arguments.users}")
 
 
@@ -99,8 +99,6 @@ def _serve(arguments: Namespace) -> int:
         if arguments.config is None and arguments.tasks:  # it lacks the programs and secrets that other jobs need
             config = replace(config, serves=("task",))
         import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
-        from fencepost.process.worker import worker_process
-
         return worker_process.run(
             config,
             config_file=arguments.config,

@@ -52,6 +52,8 @@ from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 from fencepost.provisioning.voter_folders import names_after_growth
 from fencepost.worker.admission.addresses import may_learn
 from fencepost.worker.stuck_slots import read_stuck_slots
+lazy from fencepost.tls.authority import CertificateError, parse_certificates
+lazy from fencepost.tls.contexts import TlsContexts
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""
@@ -372,9 +374,6 @@ def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
     """
     if config.tls is None:
         return None, {}
-    from fencepost.tls.authority import CertificateError, parse_certificates  # noqa: PLC0415 - only where there is TLS
-    from fencepost.tls.contexts import TlsContexts  # noqa: PLC0415 - the same
-
     try:
         contexts = TlsContexts(config.tls.ca)
         if config.tls.pem is not None and parse_certificates(config.tls.pem)[0].ends_ms > now_ms():

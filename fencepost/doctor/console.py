@@ -12,6 +12,7 @@ from fencepost.doctor.host_checks import Check
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import INSPECT_POD, is_in_pod
 from fencepost.models.status.consoles import ConsoleForm
+lazy from fencepost.process.voter.console_probe import probe_console, probe_context
 
 
 def collect_console_facts(file: Path, now_ms: int) -> ConsoleFacts | None:
@@ -19,8 +20,6 @@ def collect_console_facts(file: Path, now_ms: int) -> ConsoleFacts | None:
     config = load_console(file)
     if not config.api or port_state(config.listen) == "elsewhere":
         return None
-    from fencepost.process.voter.console_probe import probe_console, probe_context  # noqa: PLC0415 - slow to load
-
     found = probe_console(ConsoleForm("", config.local_url), probe_context(None), now_ms)
     return ConsoleFacts(file, found, start_command("console", file))
 

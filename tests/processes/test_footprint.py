@@ -27,11 +27,13 @@ fencepost.schedule("demo/first", fencepost.call(touch), every="1s")
 """
 LIST_MODULES_AT_EXIT = """
 import atexit, pathlib, sys
+from tests.support.lazy_imports import late_modules
 
 @atexit.register
 def list_modules():
-    for command in {"up", "runner", "console"}.intersection(sys.argv):
+    for command in {"up", "runner", "worker", "console"}.intersection(sys.argv):
         pathlib.Path(f"{command}.modules").write_text(" ".join(sys.modules))
+        pathlib.Path(f"{command}.late").write_text(" ".join(late_modules()))
 """
 UNUSED_MODULES = {
     "up": {"rich", "aiohttp", "fencepost.cli.shell", "fencepost.process.definitions", "fencepost.worker.ledger"},
@@ -64,6 +66,12 @@ def test_a_process_does_not_load_unused_modules(served, command):
     assert all(map(find_spec, UNUSED_MODULES[command])), "a module was renamed"
     assert "fencepost.process" in loaded
     assert UNUSED_MODULES[command] & loaded == set()
+
+
+@pytest.mark.parametrize("command", ["up", "runner", "worker", "console"])
+def test_a_started_server_has_no_lazy_import_left_to_load(served, command):
+    """After an upgrade in place, it would load the new release's code."""
+    assert (served / f"{command}.late").read_text() == ""
 
 
 @pytest.mark.parametrize("live", [True, False], ids=["dev", "up-after-a-long-wait"])

@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from fencepost.cli.examples import EXAMPLES
+from fencepost.cli.parser import summary
 from fencepost.commands import parser
 from fencepost.errors import Exit
 from tests.project.cli_reference import EXIT_CODES, PAGE, arguments, render, walk
@@ -17,9 +18,9 @@ def test_reference_is_current():
     assert PAGE.read_text() == render(), "run `make generate`"
 
 
-def test_help_lists_every_command_once():
-    listed = re.findall(r"^  (\S+) ", ROOT.format_help(), re.MULTILINE)
-    assert sorted(listed) == sorted(each.prog.split()[-1] for each in ROOT.commands), (
+def test_help_lists_every_command_once_with_its_summary():
+    listed = re.findall(r"^  (\S+) +(.+)", ROOT.format_help(), re.MULTILINE)
+    assert sorted(listed) == sorted((each.prog.split()[-1], summary(each.description)) for each in ROOT.commands), (
         "list it in fencepost.commands.GROUPS"
     )
 

@@ -1,10 +1,11 @@
-"""A command line imports only its own command."""
+"""A command line imports only its own command, and a server imports nothing once it has started."""
 
 import pkgutil
 import subprocess
 import sys
 from importlib import import_module, metadata
 from importlib.util import find_spec
+from pathlib import Path
 
 import pytest
 
@@ -13,6 +14,7 @@ from fencepost.commands import MODULES, parser
 from fencepost.models.status.cluster import StatusForm
 from tests.support.scripted_voter import ScriptedVoter, responds, write_operator_config
 
+ROOT = Path(__file__).parents[3]
 WHOLE = parser()
 SERVER_CODE = {
     *(f"fencepost.cluster.{each}" for each in ("api", "http", "node", "raft", "snapshot", "storage", "transport")),
@@ -62,3 +64,35 @@ def test_the_version_loads_no_command_and_no_api_client():
     assert version == f"fencepost {metadata.version('fencepost')}"
     assert [name for name in modules.split() if name.startswith("fencepost.commands.")] == []
     assert {*SERVER_CODE, "http.client"} & set(modules.split()) == set()
+
+
+@pytest.mark.parametrize("word", ["--help", "-h", "help"])
+def test_the_help_loads_no_command(word):
+    program = "import sys; from fencepost.main import main; assert main() == 0; print(*sys.modules)"
+    text, _, modules = subprocess.check_output([sys.executable, "-c", program, word], text=True)[:-1].rpartition("\n")
+    assert f"{text}\n" == WHOLE.format_help()
+    assert [name for name in modules.split() if name.startswith("fencepost.commands.")] == []
+
+
+def late_modules_after(startup, arguments=""):
+    program = f"{startup}\nfrom tests.support.lazy_imports import late_modules\nprint(*late_modules({arguments}))"
+    return subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True).split()
+
+
+VOTER_WITH_INPUT = """
+import fencepost.process.voter.runner_process, fencepost.stdin.standard_input
+from fencepost.commands import parser
+handlers = [each.get_default("do") for command in parser().commands for each in (command, *command.commands)]
+"""
+
+
+def test_no_command_on_a_voters_standard_input_loads_a_module():
+    # There, `top` and `apply --tasks` are refused before they reach these.
+    shell_only = ["watch", "declared_entries", "load_definitions", "source_notes"]
+    assert late_modules_after(VOTER_WITH_INPUT, f"handlers, ignoring={shell_only}") == []
+    assert "fencepost.cli.live" in late_modules_after(VOTER_WITH_INPUT, "handlers")
+
+
+def test_a_client_loads_modules_late_only_without_an_embedded_worker():
+    assert "fencepost.worker.engine.python_tasks.decoders" in late_modules_after("from fencepost import Client")
+    assert late_modules_after("from fencepost import AsyncClient, Client, schedule, serving") == []

@@ -14,7 +14,7 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from enum import Enum, auto
 from functools import lru_cache, partial, reduce
 from itertools import product
-from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
+from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
@@ -32,9 +32,8 @@ from fencepost.client.application.encoding.values import (
     would_change,
 )
 from fencepost.worker.task import Function, registered
-
-if TYPE_CHECKING:
-    from fencepost.worker.engine.python_tasks.decoders import Decoder
+lazy from fencepost.worker.engine.python_tasks.decoders import Decoder, build_decoder
+lazy from fencepost.worker.engine.python_tasks.signature import signatures
 
 # ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
 _BYTES: Final = (bytes, bytearray, memoryview)
@@ -357,8 +356,6 @@ def _parameter_decoder(function: Function | None, name: str) -> Decoder | None:
 
 @lru_cache(maxsize=1_024)
 def _decoders(function: Function) -> Mapping[str, Decoder]:
-    from fencepost.worker.engine.python_tasks.signature import signatures  # noqa: PLC0415 - plain arguments do not need it
-
     name = next(name for name, each in registered().items() if each == function)
     return signatures({name: function})[name].decoders
 
@@ -371,8 +368,6 @@ def _instance_decoder(value: object) -> Decoder | None:
 @lru_cache(maxsize=1_024)
 def _class_decoder(kind: type) -> Decoder | None:
     """Return the decoder of a class that only pydantic can read; None for any other."""
-    from fencepost.worker.engine.python_tasks.decoders import build_decoder  # noqa: PLC0415 - plain arguments do not need it
-
     with suppress(Exception):  # no parameter can have this type, so a task reads the value as plain JSON
         decoder = build_decoder(kind)
         return decoder if decoder.is_pydantic else None
