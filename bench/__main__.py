@@ -17,6 +17,7 @@ from bench.scenarios import (
     blocked_work,
     bulk,
     busy_host,
+    cli_start,
     cold_start,
     commands,
     consoles,
@@ -124,6 +125,7 @@ OPTIONAL_SCENARIOS = (
     "once-cost",
     "apply-cost",
     "test-client",
+    "cli-start",
     "listing",
     "dry-run",
     "recover",
@@ -204,13 +206,14 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk, once-cost, test-client and overload",
+        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk, once-cost, test-client, cli-start"
+        " and overload",
     )
     parser.add_argument(
         "--build",
         metavar="COMMIT",
         help="targets, submit-*, stored-jobs, large-burst, footprint, failover, voter-memory, dry-run, bulk,"
-        " read-cost, once-cost, apply-cost, test-client, overload: measure this commit",
+        " read-cost, once-cost, apply-cost, test-client, cli-start, overload: measure this commit",
     )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
@@ -258,6 +261,9 @@ def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collecti
     if "recover" in scenarios:
         print_line("\n## Recording failed jobs as done\n")
         recover.run(folder, options.failed)
+    if "cli-start" in scenarios:
+        print_line(f"\n## CPU time of a command line, ms: median (min-max) of {options.rounds} rounds\n")
+        cli_start.run(options.rounds, _builds(options))
     if "dry-run" in scenarios:
         print_line(f"\n## Dry run of {dry_run.SCHEDULES:,} changes: median (min-max) of {options.rounds} rounds\n")
         dry_run.run(folder, options.rounds, _builds(options))
