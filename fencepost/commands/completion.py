@@ -31,7 +31,6 @@ def register(commands: Commands) -> None:
 def _print_script(arguments: Namespace) -> Exit:
     root = parser()
     _attach_completers(root)
-    # shtab 1.9 ignores a preamble that is attached to an argument.
     script = shtab.complete(root, shell=arguments.shell, preamble=_NAME_FUNCTIONS[arguments.shell])
     write_stdout(str(script).rstrip("\n"))
     return Exit.DONE
