@@ -9,7 +9,7 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 import structlog
 
@@ -44,7 +44,6 @@ from fencepost.cluster.storage.sqlite import CorruptDatabase
 
 SLOW_ANNOUNCEMENT_S: Final = 0.5
 
-T = TypeVar("T")
 
 _log = structlog.get_logger("cluster.node")
 
@@ -350,7 +349,7 @@ class Node:
             await self._submit_and_wait(lambda on_outcome: self._replica.replace(name, disk_id, on_outcome, within_s))
         ).index
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a read-only query on a consistent view of this voter's committed state.
 
         A follower first applies the entries known to be committed, for at most about 0.4 s. A leader waits until the

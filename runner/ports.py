@@ -4,7 +4,7 @@ import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.ports import Leadership, LongWork, PeerClock, Status
@@ -13,8 +13,6 @@ from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWork
 from fencepost.runner.checkpoint.tables.runs.run_counts import RunCount
 
 _APPLIED_POLL_S: Final = 0.01
-
-T = TypeVar("T")
 
 
 class Node(Protocol):
@@ -42,7 +40,7 @@ class Node(Protocol):
         """When this voter's latest busy window closed, or closes at the latest."""
         ...
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a query on this voter's committed checkpoint; it must not write."""
         ...
 

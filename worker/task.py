@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from types import MappingProxyType
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 from urllib.parse import unquote
 
 from fencepost.worker.task_policy import (
@@ -26,7 +26,6 @@ from fencepost.worker.task_registrations import module_frame, record_registratio
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
-F = TypeVar("F", bound=Callable[..., object])
 StopReason = Literal["cancellation", "timeout", "shutdown"]
 
 
@@ -268,7 +267,7 @@ _lifespans: Final[dict[object, Function]] = {}
 _setups: Final[dict[Function, None]] = {}
 
 
-def task(
+def task[F: Callable[..., object]](
     name: str,
     *,
     isolation: Literal["process"] | None = None,

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -17,8 +17,6 @@ from bench.support.budget import remaining_s, time_limit
 from bench.support.jobs import RoundResult, Workload, measure_round, report_burst
 from bench.support.processes import ENVIRON, GRACE_S, Failed
 from bench.support.table import print_line, print_progress, table
-
-T = TypeVar("T")
 
 NAMES: Final = ("procrastinate", "pgqueuer", "dbos", "apscheduler")
 CLEANUP_S: Final = 2 * GRACE_S
@@ -76,7 +74,7 @@ class Peers:
             apscheduler_s = self._run_peer("APScheduler", folder, program)
         return PeerResults(procrastinate, burst_per_s, apscheduler_s)
 
-    def _run_peer(self, heading: str, folder: Path, measure: Callable[[Postgres], T]) -> T | None:
+    def _run_peer[T](self, heading: str, folder: Path, measure: Callable[[Postgres], T]) -> T | None:
         """Call `measure` with a temporary PostgreSQL server; on failure or timeout, print the reason and return None.
 
         The timeout is --peer-timeout or the rest of --budget, whichever is shorter; with no time left, nothing runs.

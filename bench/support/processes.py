@@ -9,9 +9,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
 ENVIRON: Final = {**os.environ, "PYTHONPATH": str(ROOT)}
@@ -102,7 +100,7 @@ class Processes:
         counters = Path(f"/proc/{self._running[name].pid}/io").read_text(encoding="ascii")
         return int(counters.partition("wchar:")[2].split()[0])
 
-    def wait_for(
+    def wait_for[T](
         self, description: str, check: Callable[[], T | None], timeout_s: float = 60.0, every_s: float = POLL_S
     ) -> T:
         """Poll `check` and return its first truthy result. Raises `Failed` on timeout or if a process exits."""

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Awaitable, Callable, Collection
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import msgspec
 
@@ -18,8 +18,6 @@ from fencepost.cluster.transport import websocket
 
 DEFAULT_ROWS: Final = 100
 
-T = TypeVar("T")
-
 
 class ReadableNode(Protocol):
     """The voter behind these routes, such as `fencepost.cluster.node.Node`."""
@@ -28,7 +26,7 @@ class ReadableNode(Protocol):
         """Return this voter's local Raft status: role, term, leader, log indices and peers."""
         ...
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a query on committed state."""
         ...
 

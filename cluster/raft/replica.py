@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.cluster.entry import CONFIGURE
 from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason, fail_stop_on_error
@@ -52,8 +52,6 @@ from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.slow_syncs import SlowSyncs
 
 STATUS_PERIOD_S: Final = 1.0
-
-T = TypeVar("T")
 
 
 class Replica:
@@ -323,7 +321,7 @@ class Replica:
         with fail_stop_on_error("answering"):
             self._proposals.deliver_outcomes()
 
-    def _hand_out(self, flushes: Iterator[T]) -> Iterator[T]:
+    def _hand_out[T](self, flushes: Iterator[T]) -> Iterator[T]:
         """Yield each flush, and accept proposals while the tick waits for it."""
         for flush in flushes:
             self._flushing = True
@@ -485,7 +483,7 @@ class Replica:
         # A trial leaves rows in the tables that are not committed, and may never be.
         return self._checkpoint.applied_index < index or self._checkpoint.entries_in_trial > 0
 
-    def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Flush cached rows, then query a consistent view of the committed state, which may lag the log.
 
         Raises:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from threading import Lock
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -57,8 +57,6 @@ DIGESTS_KEPT: Final = 64
 IndexedDigest = tuple[int, bytes]  # an applied index, and the running digest there
 
 _encoder: Final = msgspec.msgpack.Encoder(order="deterministic")
-
-T = TypeVar("T")
 
 
 class CheckpointStore:
@@ -341,7 +339,7 @@ class CheckpointStore:
                 self._machine.clear_caches()
                 self._end_trial()
 
-    def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a read-only query on a consistent view of the tables. Not allowed during a trial.
 
         Raises:

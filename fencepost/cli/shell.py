@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Final, NoReturn, TypeAlias, TypeVar
+from typing import Final, NoReturn, TypeAlias
 
 from msgspec import Struct, to_builtins
 
@@ -24,8 +24,6 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.outstanding.outstanding_work import UnfinishedForm
 from fencepost.runner.ids import uuid7, uuid7_ms
 
-T = TypeVar("T")
-S = TypeVar("S", bound=Struct)
 DEFAULT_CONFIG: Final = "default: $FENCEPOST_CONFIG or $FENCEPOST_CLIENT_SECRET, then .fencepost/operator.toml, then /etc/fencepost/operator.toml"
 PAGE: Final = 1_000
 
@@ -65,13 +63,13 @@ class Shell:
         """The API client. The first use loads its configuration."""
         return self.connect()
 
-    def read(self, call: Read[T]) -> T:
+    def read[T](self, call: Read[T]) -> T:
         """Send a query and return its decoded response, printing a warning if it is stale."""
         result = self.client.read(call)
         self.warn_if_stale(result)
         return result.value
 
-    def show(self, arguments: Namespace, result: Result[T], format_page: Callable[[T], output.Page]) -> Exit:
+    def show[T](self, arguments: Namespace, result: Result[T], format_page: Callable[[T], output.Page]) -> Exit:
         """Print a response as text, or with `--json` as the server sent it. Warn if it is stale."""
         self.warn_if_stale(result)
         text = (
@@ -80,7 +78,7 @@ class Shell:
         self.write(text, result.json)
         return Exit.DONE
 
-    def show_all(
+    def show_all[T](
         self, arguments: Namespace, call: Read[list[T]], format_page: Callable[[list[T]], output.Page]
     ) -> Exit:
         """Print a whole list that is paged with `after`. If the shell `streams`, table rows appear as they arrive.
@@ -111,7 +109,7 @@ class Shell:
         """Print a result that the command computed itself: `page`, or `value` with `--json`."""
         return self.show(arguments, Result(to_builtins(value), object), lambda _: page)
 
-    def show_page(
+    def show_page[T](
         self, arguments: Namespace, call: Read[T], format_page: Callable[[T], output.Page], following: str = "older"
     ) -> Exit:
         """Print the page selected by `--limit` and `--before`, and the cursor of the next one."""
@@ -125,7 +123,9 @@ class Shell:
         """Send a change and print its outcome. The exit code describes the change, even if printing fails."""
         return self.submit(arguments, call)[0]
 
-    def submit(self, arguments: Namespace, call: Change[S], *, to_stderr: bool = False) -> tuple[Exit, Result[S]]:
+    def submit[S: Struct](
+        self, arguments: Namespace, call: Change[S], *, to_stderr: bool = False
+    ) -> tuple[Exit, Result[S]]:
         """Send a change, print its outcome and return the exit code and response; a skipped run is REFUSED.
 
         `to_stderr` leaves standard output to a job's output. A failure to print only warns.

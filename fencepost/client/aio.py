@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import TypeVar, cast
+from typing import cast
 
 import aiohttp
 
@@ -15,8 +15,6 @@ from fencepost.client.results import Result
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Change, Read
 from fencepost.tls.system_trust import system_context
-
-T = TypeVar("T")
 
 Send = Callable[[Request], Awaitable[Response | None]]
 """Sends one request, as described in `Steps`."""
@@ -35,17 +33,17 @@ class AsyncClient:
     mono_s: Callable[[], float]
     retry_s: float = RETRY_TIMEOUT_S
 
-    async def read(self, call: Read[T], token: bytes, timeout_s: float | None = None) -> Result[T]:
+    async def read[T](self, call: Read[T], token: bytes, timeout_s: float | None = None) -> Result[T]:
         """Send a query or dry run, allowing each voter `timeout_s`. The result is stale if no voter has a current one."""
         calls = OperatorCalls(self.selector, total_s=0.0, try_s=timeout_s)  # pages refresh themselves
         return await self._run(calls.read(call, allow_stale=True), token)
 
-    async def change(self, call: Change[T], token: bytes, key: str, *, sent_before: bool) -> Result[T]:
+    async def change[T](self, call: Change[T], token: bytes, key: str, *, sent_before: bool) -> Result[T]:
         """Send a change under `key`, which with `sent_before` an earlier call or process may have sent."""
         calls = OperatorCalls(self.selector, total_s=self.retry_s, settle_s=self.retry_s)
         return await self._run(calls.change(call, key, sent_before=sent_before), token)
 
-    async def _run(self, steps: Steps[T], token: bytes) -> T:
+    async def _run[T](self, steps: Steps[T], token: bytes) -> T:
         return await run_steps(steps, lambda request: self.send(with_token(request, token)))
 
 

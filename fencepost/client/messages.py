@@ -101,7 +101,7 @@ class Request:
         return f"{path}?{MIN_VERSION_PARAMETER}={LOWEST_RUNNING_VERSION}{separator and '&'}{query}"
 
     @classmethod
-    def of(cls, call: Call[T], key: str | None) -> Request:
+    def of[T](cls, call: Call[T], key: str | None) -> Request:
         """Return the request for a call, without an address."""
         headers = {} if key is None else {"Idempotency-Key": key}
         return cls("", "POST" if call.body else "GET", call.target, headers, call.body)

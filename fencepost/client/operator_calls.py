@@ -3,7 +3,7 @@
 from functools import partial
 from http import HTTPStatus
 from secrets import SystemRandom
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.client.messages import (
     READ_TIMEOUT_S,
@@ -19,8 +19,6 @@ from fencepost.client.retry_engine import Fault, FaultKind, Limits, RetryEngine,
 from fencepost.errors import BadRequest, Failure, NoResponse, StaleRead, Uncertain, Unprocessable
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Change, Read
-
-T = TypeVar("T")
 
 RETRY_TIMEOUT_S: Final = 10.0
 UNREACHABLE_ADVICE: Final = "check that one is running and reachable from this host"
@@ -43,7 +41,7 @@ class OperatorCalls:
         self._limits = Limits(total_s=total_s, settle_s=settle_s, try_s=try_s or READ_TIMEOUT_S, is_interactive=True)
         self._unreachable = f"cannot connect to any voter at {', '.join(selector.urls)}; {unreachable_advice}"
 
-    def read(self, call: Read[T], key: str | None = None, *, allow_stale: bool) -> Steps[Result[T]]:
+    def read[T](self, call: Read[T], key: str | None = None, *, allow_stale: bool) -> Steps[Result[T]]:
         """Fetch a current result. With `allow_stale`, a round without one returns its most recent stale result.
 
         Raises:
@@ -65,7 +63,7 @@ class OperatorCalls:
         except ResponseLost as error:
             raise NoResponse(f"{cause.url}: {error}") from None
 
-    def change(self, call: Change[T], key: str, *, sent_before: bool) -> Steps[Result[T]]:
+    def change[T](self, call: Change[T], key: str, *, sent_before: bool) -> Steps[Result[T]]:
         """Send a change under `key`, which with `sent_before` an earlier call or process may have sent.
 
         Raises:

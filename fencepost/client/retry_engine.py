@@ -10,13 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from http import HTTPStatus
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from fencepost.client import voter_version
 from fencepost.client.messages import RELAYED_HEADER, NotSent, Request, Response, ResponseLost, Steps
 from fencepost.failover.selector import VoterSelector
-
-T = TypeVar("T")
 
 FIRST_BACKOFF_S: Final = 0.05
 BACKOFF_FACTOR: Final = 1.3
@@ -189,7 +187,7 @@ class RetryEngine:
         self._uniform = uniform
         self._throttle: tuple[float, list[Fault]] = (-math.inf, [])  # until when a 429 asked to wait, and that 429
 
-    def run(self, tries: Tries[T], limits: Limits) -> Steps[T | None]:
+    def run[T](self, tries: Tries[T], limits: Limits) -> Steps[T | None]:
         """Repeat rounds over the addresses, with backoff. Return the result, or None; `tries` then has the outcome."""
         budget = _Budget(limits, self._mono_s)
         backoff_s = FIRST_BACKOFF_S
@@ -211,7 +209,7 @@ class RetryEngine:
             may_start = yield from self._wait_out_throttle(tries, budget, resume_s)
         return None
 
-    def _wait_out_throttle(self, tries: Tries[T], budget: _Budget, waited_until_s: float) -> Steps[bool]:
+    def _wait_out_throttle[T](self, tries: Tries[T], budget: _Budget, waited_until_s: float) -> Steps[bool]:
         """Delay a change for as long as a 429 has asked any change to wait; return False if that is too long."""
         while tries.is_change:
             until_s, faults = self._throttle
@@ -224,7 +222,7 @@ class RetryEngine:
             yield from budget.sleep(wait_s + self._uniform(0, MAX_SPREAD_S))
         return True
 
-    def _try_each_address(self, tries: Tries[T], budget: _Budget, faults: list[Fault]) -> Steps[T | None]:
+    def _try_each_address[T](self, tries: Tries[T], budget: _Budget, faults: list[Fault]) -> Steps[T | None]:
         """Return the first result of one round, or None. Append each try without a result to `faults`."""
         for url in self._selector.candidates():
             outcome = yield from self._try(tries, url, budget.try_s)
@@ -246,7 +244,7 @@ class RetryEngine:
                 break
         return None
 
-    def _try(self, tries: Tries[T], url: str, timeout_s: float) -> Steps[T | Fault]:
+    def _try[T](self, tries: Tries[T], url: str, timeout_s: float) -> Steps[T | Fault]:
         """Send the call once, and record what that shows about its outcome and about the address."""
         try:
             response = yield from tries.exchange(replace(tries.request, voter=url, timeout_s=timeout_s))

@@ -8,7 +8,7 @@ from concurrent import futures
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Literal, Protocol, TypeVar, cast
+from typing import Any, Literal, Protocol, cast
 
 from fencepost.client import api
 from fencepost.client.blocking_http import FileSink, HttpTransport
@@ -22,8 +22,6 @@ from fencepost.failover.threads import call_in_background
 from fencepost.models.calls import Change, Read
 from fencepost.models.status.cluster import StatusForm
 from fencepost.tls.ssl_errors import describe_ssl_error
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,20 +89,20 @@ class Client:
         """The addresses, in their configured order."""
         return self.selector.urls
 
-    def read(self, call: Read[T], key: str | None = None) -> Result[T]:
+    def read[T](self, call: Read[T], key: str | None = None) -> Result[T]:
         """Send a query or dry run. A dry run may carry the idempotency key of the change that follows it."""
         result = self._run(self._calls().read(call, key, allow_stale=self.allow_stale))
         self.on_result(result)
         return result
 
-    def read_to_limit(self, call: Read[T], cursor: Literal["before", "after"]) -> Result[T]:
+    def read_to_limit[T](self, call: Read[T], cursor: Literal["before", "after"]) -> Result[T]:
         """Follow a list's pages until the call's `limit` is filled or the list ends."""
         found = self.read(call)
         while found.next_page and (rest := remaining_call(call, cursor, len(found.json), found.next_page)):
             found = join_pages(found, self.read(rest))
         return found
 
-    def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
+    def read_all[T](self, call: Read[list[T]]) -> Result[list[T]]:
         """Fetch every page of a list that is paged with `after`. The result is stale if any page is."""
         rows: list[object] = []
         stale_index = None
@@ -115,7 +113,7 @@ class Client:
             rows += page.json
         return Result(rows, call.model, stale_index)
 
-    def read_history(self, call: Read[list[T]]) -> Iterator[T]:
+    def read_history[T](self, call: Read[list[T]]) -> Iterator[T]:
         """Yield every row of a list that is paged with `before`."""
         page = self.read(call)
         yield from page.value
@@ -123,7 +121,7 @@ class Client:
             page = self.read(call.with_query(before=page.next_page))
             yield from page.value
 
-    def read_pages(self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
+    def read_pages[T](self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
         """Fetch the pages of a list that is paged with `after`, on demand unless `prefetch`."""
         page = self.read(call)
         while page.next_page is not None:
@@ -141,7 +139,7 @@ class Client:
                 return replace(status, json=status.json | self.read(api.workers()).json)
         return status
 
-    def change(self, call: Change[T], key: str, because: str | None = None) -> Result[T]:
+    def change[T](self, call: Change[T], key: str, because: str | None = None) -> Result[T]:
         """Send a change. Repeating it with the same key returns the first result; `because` goes into the audit log."""
         call = call.with_query(because=because)
         try:
@@ -159,7 +157,7 @@ class Client:
             self.selector, total_s=retry.total_s, settle_s=settle_s, unreachable_advice=self.unreachable_advice
         )
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return run_steps(steps, self.send, self.retry.sleep)
 
 

@@ -8,7 +8,6 @@ from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from fencepost.cli.arguments import name_argument
 from fencepost.cli.parser import Commands, Parser, add_command
@@ -41,8 +40,6 @@ lazy from fencepost.provisioning.join_voter import VoterJoin
 lazy from fencepost.provisioning.local_worker import worker_config
 lazy from fencepost.tls.authority import CertificateError, new_key_and_csr
 lazy from fencepost.tls.contexts import TlsContexts
-
-T = TypeVar("T")
 
 
 def register(commands: Commands) -> None:
@@ -196,7 +193,7 @@ class InvitingVoter:
     def download(self, seed: str, file: str, write: Callable[[Iterator[bytes]], None]) -> None:
         self._send(DOWNLOAD_DISK_FILE.call(DiskFileBody(seed, file)), lambda _, chunks: write(chunks))
 
-    def _send(self, call: Change[T], sink: FileSink | None = None) -> T:
+    def _send[T](self, call: Change[T], sink: FileSink | None = None) -> T:
         invitation = self.invitation
         if invitation.ca is None or not all(url.startswith("https://") for url in invitation.admission_urls):
             raise InputError("a voter's invitation can only be redeemed over TLS; create a new one")

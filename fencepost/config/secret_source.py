@@ -5,14 +5,11 @@ import stat
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from fencepost.config.secret import MAX_BYTES, Secret, refuse_secret_as
 from fencepost.errors import InputError
 from fencepost.text import NotText, decode_text
 from fencepost.worker.withheld_secrets import WITHHELD
-
-S = TypeVar("S", bound=Secret)
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +20,7 @@ class SecretSource:
     text: str = field(default="", repr=False)
     path: Path | None = None
 
-    def read(self, kind: type[S]) -> S:
+    def read[S: Secret](self, kind: type[S]) -> S:
         """Decode the secret, reading any file again. Raises InputError."""
         if self.path is None:
             return kind.decode(self.text, self.variable)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from functools import cached_property
 from pathlib import Path
-from typing import Any, BinaryIO, Final, Self, TypeVar
+from typing import Any, BinaryIO, Final, Self
 
 import msgspec
 
@@ -17,8 +17,6 @@ from fencepost.text import NotText, decode_text
 
 MAX_BYTES: Final = 1 << 20  # the size limit of an apply request
 NAME_FORM: Final = toml_types.NAME_FORM
-
-T = TypeVar("T")
 
 
 class TomlError(InputError):
@@ -108,7 +106,7 @@ class TomlFile:
         """Return an error that points at the line of a key path."""
         return TomlError(self.path, self.line_of(keys) if keys else None, message, keys)
 
-    def convert(
+    def convert[T](
         self,
         struct: type[T],
         label: Callable[[Keys], str] = lambda _: "",

@@ -7,15 +7,13 @@ shows "none" when it means "unavailable".
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.results import Result
 from fencepost.console.dialogs.form_keys import FormKey
 from fencepost.errors import Failure, Forbidden, Unauthenticated
 from fencepost.models.calls import Change, Read
-
-T = TypeVar("T")
 
 FRESH_S: Final = 0.9
 """Default cache lifetime: just under the update interval of a live page."""
@@ -47,7 +45,7 @@ class Fetched[T_co]:
     code: str | None = None
 
     @property
-    def rows(self: Fetched[Sequence[T]]) -> Sequence[T]:
+    def rows[T](self: Fetched[Sequence[T]]) -> Sequence[T]:
         """The items of a list response. Also empty without a response, so check `value` before reporting "none"."""
         return self.value or ()
 
@@ -72,7 +70,7 @@ class Account:
     _is_late: bool = False
     _rejection: str | None = None
 
-    async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
+    async def read[T](self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Return a cached response, refreshing it if it is older than `fresh_s` or `version` has changed.
 
         Also evicts entries unused for `EVICT_AFTER_S`. After a slow refresh, reads wait less until a fetch succeeds.
@@ -96,7 +94,7 @@ class Account:
         self._is_late = True
         return replace(entry.fetched, error=entry.fetched.error or "The voters have not responded yet.")
 
-    async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
+    async def fetch[T](self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
         """Send an uncached query, allowing each voter `timeout_s`. Failures are returned, except `Unauthenticated`.
 
         A success restores the normal waiting time of `read`.
@@ -113,7 +111,7 @@ class Account:
         self._is_late, self._rejection = False, None
         return Fetched(value, requested_ms, next_page=result.next_page, stale=result.stale_index is not None)
 
-    async def fetch_once(self, call: Read[T], key: FormKey) -> Fetched[T]:
+    async def fetch_once[T](self, call: Read[T], key: FormKey) -> Fetched[T]:
         """Like `fetch`, but a form that is sent again gets the response that it got before.
 
         A bulk action changes what its own query selects. Only with the same page does it send the same batch, whose
@@ -130,12 +128,12 @@ class Account:
             entry.fetched, entry.version = fetched, call.target
         return entry.fetched
 
-    async def change(self, call: Change[T], key: FormKey, because: str) -> Result[T]:
+    async def change[T](self, call: Change[T], key: FormKey, because: str) -> Result[T]:
         """Send a change; raises Failure if it was definitely not done, Uncertain if it may have been."""
         call = call.with_query(because=because or None)
         return await self.client.change(call, self.token, key.text, sent_before=key.sent_before)
 
-    async def _refresh(self, call: Read[T], entry: _CacheEntry) -> Fetched[T]:
+    async def _refresh[T](self, call: Read[T], entry: _CacheEntry) -> Fetched[T]:
         """Fetch into the cache entry and return it; an error other than Forbidden keeps the previous value."""
         requested_s = self.client.mono_s()
         try:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from fencepost.client import api
 from fencepost.client.paging import remaining_call
@@ -17,8 +17,6 @@ from fencepost.models.calls import Call, Read
 from fencepost.models.outstanding.resolutions import RESOLVABLE, RESOLVE
 from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.authorization import MANAGEMENT
-
-T = TypeVar("T")
 
 MAX_PAGES: Final = 10
 SLOW_REFRESH_S: Final = 5.0
@@ -60,11 +58,11 @@ class PageContext:
         """The time formatter for this user's zone."""
         return Times(self.now, self.session.zone, self.session.browser_zone)
 
-    async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
+    async def read[T](self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Query the API as this user, through the cache; see `Account.read`."""
         return await self.session.account.read(call, fresh_s=fresh_s, version=version)
 
-    async def search(
+    async def search[T](
         self,
         call: Read[list[T]],
         cursor: Literal["before", "after"] = "before",
@@ -86,7 +84,7 @@ class PageContext:
             found = replace(found, value=[*found.rows, *more.rows], next_page=more.next_page)
         return found
 
-    async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
+    async def fetch[T](self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
         """Query the API as this user, without the cache."""
         return await self.session.account.fetch(call, timeout_s)
 

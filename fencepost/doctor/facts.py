@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from msgspec import Struct
 
@@ -15,8 +15,6 @@ from fencepost.models.status.consoles import ConsoleForm
 from fencepost.process.voter.systemd import Unit
 from fencepost.provisioning.local_worker import PendingWorker
 from fencepost.worker.stuck_slots import StuckSlots
-
-T = TypeVar("T")
 
 Port = Literal["free", "taken", "elsewhere"]
 """`elsewhere` means that the address does not belong to this host."""
@@ -69,7 +67,7 @@ class Probe:
     ahead_s: tuple[float, float] | None = None
     tls_error: str = ""
 
-    def decode(self, model: type[T]) -> T | None:
+    def decode[T](self, model: type[T]) -> T | None:
         """Return the body as `model`; None if it is something else."""
         return Result(self.body, model).value_or_none
 

@@ -8,12 +8,10 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from threading import Thread
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from fencepost.failover.probe import OwnerView
 from fencepost.failover.selector import CHECK_INTERVAL_S, Abandoned, Probe, VoterSelector
-
-T = TypeVar("T")
 
 AskOwner: TypeAlias = Callable[[str], OwnerView | None]
 """Probes an address within `PROBE_TIMEOUT_S`. It returns None, and does not raise, if no voter answered."""
@@ -43,7 +41,7 @@ class Watch:
         if (view := self._ask(probe.url)) is not None:
             self._selector.record_answer(probe, view)
 
-    def call(self, function: Callable[[], T], clean_up: Callable[[], None]) -> T:
+    def call[T](self, function: Callable[[], T], clean_up: Callable[[], None]) -> T:
         """Wait for a call that cannot be interrupted, such as a DNS lookup.
 
         If the call or the wait raises, `clean_up` runs once the call has ended.

@@ -3,20 +3,18 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
-from typing import Self, TypeVar, cast
+from typing import Self, cast
 from urllib.parse import quote, urlencode
 
 import msgspec
 
-T_co = TypeVar("T_co", covariant=True)
-
 
 @dataclass(frozen=True)
-class Call[T_co]:
+class Call[T]:
     """A request and the type of its response. Query parameters that are None or False are omitted."""
 
     path: str
-    model: type[T_co]
+    model: type[T]
     query: Mapping[str, str | int | None] = field(default_factory=dict)
     body: bytes = field(default=b"", repr=False)
 
@@ -35,11 +33,11 @@ class Call[T_co]:
         return replace(self, query={**self.query, **parameters})
 
 
-class Read(Call[T_co]):
+class Read[T](Call[T]):
     """A query or dry run. It changes nothing, so any voter may receive it any number of times."""
 
 
-class Change(Call[T_co]):
+class Change[T](Call[T]):
     """A mutating request. After an unknown outcome, it may be resent only with the same idempotency key."""
 
 

@@ -5,9 +5,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class DaemonThread:
@@ -18,13 +16,13 @@ class DaemonThread:
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]] = SimpleQueue()
         threading.Thread(target=self._run_queued_calls, name=name, daemon=True).start()
 
-    def submit(self, function: Callable[[], T]) -> Future[T]:
+    def submit[T](self, function: Callable[[], T]) -> Future[T]:
         """Queue a call behind earlier ones, and return a future for its result."""
         future: Future[T] = Future()
         self._calls.put((function, future))
         return future
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         """Run a function in the thread and await its result. Cancellation does not interrupt a running call."""
         return await asyncio.wrap_future(self.submit(function))
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from msgspec import Struct
 
@@ -30,7 +30,6 @@ from fencepost.worker.task_policy import with_task_defaults
 MAX_ERRORS: Final = 20
 MAX_ENTRIES: Final = {"pool": MAX_POOLS, "schedule": MAX_SCHEDULES, "endpoint": MAX_ENDPOINTS, "notify": MAX_RULES}
 
-B = TypeVar("B", bound=Struct)
 
 _PLACEHOLDER_TRIGGER: Final = {"cron": "0 0 * * *"}
 """No other setting conflicts with it, so it causes no error of its own."""
@@ -103,7 +102,7 @@ class _Loader:
         self._normalizer = Normalizer(file.literal, file_keys_only=True)
         self.errors = list(islice(_duplicate_names(file), MAX_ERRORS))
 
-    def load(self, kind: str, struct: type[B], check: Callable[[B], object]) -> tuple[B, ...]:
+    def load[B: Struct](self, kind: str, struct: type[B], check: Callable[[B], object]) -> tuple[B, ...]:
         """Convert all entries of one kind, appending to `errors`. The result is meaningful only while that is empty.
 
         After an error, the offending key is removed and the entry checked again, so one error does not hide the next.
@@ -139,7 +138,9 @@ class _Loader:
             self.errors.append(self._error((*at, "idempotent"), str(error)))
             return entry
 
-    def _convert(self, entry: object, struct: type[B], check: Callable[[B], object], context: TypeContext) -> B:
+    def _convert[B: Struct](
+        self, entry: object, struct: type[B], check: Callable[[B], object], context: TypeContext
+    ) -> B:
         """Check an entry's names and key placement, normalize it, convert it to `struct` and run `check`.
 
         Raises a TomlError that points to the line of the first problem.

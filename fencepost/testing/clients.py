@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar, cast
+from typing import Any, Final, Self, cast
 
 import msgspec
 
@@ -23,7 +23,6 @@ from fencepost.client.application.connection_pool import ConnectionPool
 from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.application.errors import WaitTimeout
 from fencepost.client.application.operations import Operations
-from fencepost.client.application.operations.base import Status
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.session_pool import SessionPool
 from fencepost.client.application.task_notes import called_tasks
@@ -32,6 +31,8 @@ from fencepost.client.messages import Request, Response, Steps
 from fencepost.errors import InputError
 from fencepost.models.calls import Change, Read
 from fencepost.models.definitions import Applied
+from fencepost.models.jobs import JobForm
+from fencepost.models.runs import ShowForm
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.task_settings import invalid_setting_notes
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
@@ -42,9 +43,6 @@ from fencepost.testing.task_clients import following_tests
 from fencepost.testing.virtual_loop import may_wait_for_a_loop, outside_event_loop
 from fencepost.worker.deferred_imports import load_lazy_imports
 from fencepost.worker.engine.python_tasks.task_result import Result
-
-T = TypeVar("T")
-Pool = TypeVar("Pool")
 
 MAX_WAIT_EVENTS: Final = 10_000
 """`wait` without a timeout gives up after this many, because a schedule never runs out of events."""
@@ -66,7 +64,7 @@ class _SkippingOperations(Operations):
         log_notes(invalid_setting_notes(called_tasks(call.body)))
         return applied
 
-    def poll(
+    def poll[Status: (JobForm, ShowForm)](
         self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
     ) -> Steps[Status]:
         clock = self.worker.clock
@@ -88,7 +86,7 @@ class _SkippingOperations(Operations):
             yield (next_ms - clock.now_ms) / 1000
 
 
-class _InMemory(BaseClient[Pool]):
+class _InMemory[Pool](BaseClient[Pool]):
     """The construction, clock and transport of both test clients."""
 
     def __init__(self, *, now: datetime | None = None, share: Client | AsyncClient | None = None) -> None:
@@ -165,7 +163,7 @@ class _RunningCluster:
     worker: InlineWorker
     client: Client | AsyncClient = field(compare=False)
 
-    def client_from_env(self, kind: type[T], timeout: Duration) -> T:
+    def client_from_env[T](self, kind: type[T], timeout: Duration) -> T:
         from_env = partial(cast("Any", kind).from_env, timeout=timeout)
         is_in_memory = issubclass(kind, _InMemory)
         client = following_tests(kind, from_env, is_in_memory=is_in_memory)
@@ -221,7 +219,7 @@ class Client(_InMemory[ConnectionPool], blocking.Client):
     def _task_loop(self) -> TaskLoop:
         return TaskLoop()
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return sync.run_steps(steps, self._send, self.advance)
 
 
@@ -253,7 +251,7 @@ class AsyncClient(_InMemory[SessionPool], asynchronous.AsyncClient):
         """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""
         return await self._run(self._load_steps(files, force=force))
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         async def send(request: Request) -> Response:
             await asyncio.sleep(0)  # like a real request, let other tasks run
             return self._send(request)

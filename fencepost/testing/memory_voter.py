@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import asdict, dataclass
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from fencepost.client.messages import Request, Response
 from fencepost.cluster.errors import Applied
@@ -30,8 +30,6 @@ from fencepost.runner.management.definitions.job import NO_DEADLINE_S
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from fencepost.testing.virtual_loop import VirtualLoop, close_after, outside_event_loop
-
-T = TypeVar("T")
 
 NAME: Final = "testing"
 TOKEN: Final = "in-memory-test-token"  # noqa: S105 - it opens nothing outside this process
@@ -89,7 +87,7 @@ class MemoryNode:
     def long_work(self) -> AbstractAsyncContextManager[LongWork]:
         return nullcontext(LongWork())
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         return query(self.db)
 
     async def leadership(self) -> AsyncIterator[Leadership]:
@@ -153,7 +151,7 @@ class MemoryVoter:
         close_after(self, partial(_shut_down, self._loop, self._running, node.db))
         self.run(self.settle())
 
-    def run(self, request: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, request: Coroutine[Any, Any, T]) -> T:
         """Run the voter until a request is answered. Any thread may call this, also from a coroutine."""
         with self.lock:
             try:

@@ -8,7 +8,6 @@ import sqlite3
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.ports import Leadership, LongWork, PeerClock, PeerStatus, Status
@@ -19,8 +18,6 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.clock import VirtualClock
 from tests.support.in_memory import InMemory, create_checkpoint
-
-T = TypeVar("T")
 
 CLUSTER_ID = "0190b1a0-0000-7000-8000-000000000001"
 ROUND_S = 0.004
@@ -142,7 +139,7 @@ class FakeNode:
         await self._replication_round()
         return len(self.log.commands) + 1
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         await asyncio.sleep(0)
         return query(self.log.db)
 

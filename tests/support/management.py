@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import unquote
 
 import msgspec
@@ -40,7 +40,6 @@ from fencepost.worker.protocol import OutputPiece
 from fencepost.worker.protocol.slots import Places, Taken
 from tests.support.in_memory import InMemory, copy_schema
 
-T = TypeVar("T")
 CHUNK_BYTES = 2_000
 """Size of the output chunks that the fake owner returns."""
 NOW_MS = 1_767_225_600_000  # 2026-01-01T00:00:00Z
@@ -155,7 +154,7 @@ class FakeNode:
             raise self.replace_result
         return self.replace_result
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         return query(self.db)
 
     async def copy(self) -> OpenCopy:

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 from copy import copy as shallow_copy
 from math import inf
 from types import TracebackType
-from typing import Final, NamedTuple, Self, TypeVar
+from typing import Final, NamedTuple, Self
 
 import aiohttp
 import msgspec
@@ -53,7 +53,6 @@ _SERVER_FAULT: Final = 500
 _MAX_DETAIL_CHARS: Final = 400
 
 
-T = TypeVar("T")
 CONNECT_TIMEOUTS_S: Final = (2.0, 2.0, 4.0, 8.0)
 """By the number of recent timeouts. One is expected when a voter's host fails. Voters allow a handshake 10 s."""
 STARTUP_TIMEOUT_S: Final = 1.0
@@ -234,7 +233,7 @@ class HttpAdmission:
             raise ReplyLost(f"{path}: received {len(answers.items)} answers for {count} items")
         return answers
 
-    async def _send(self, send_at: Callable[[str], Awaitable[T]], failure: str = "no owner found") -> T:
+    async def _send[T](self, send_at: Callable[[str], Awaitable[T]], failure: str = "no owner found") -> T:
         """Send a request to the selector's candidates, one at a time, for as long as it has certainly had no effect.
 
         Raises RequestFailed. After a lost reply, only the caller can decide to send it again.

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.errors import LedgerBroken, Unfit
@@ -22,8 +22,6 @@ from fencepost.worker.ports import Clock, Randomness
 SCAN_INTERVAL_S: Final = 30.0
 _LOCK_TRIES: Final = 20
 _LOCK_PAUSE_S: Final = 0.05
-
-T = TypeVar("T")
 
 
 class _Stored(NamedTuple):
@@ -81,7 +79,7 @@ class UnusedOutput:
                 finally:
                     await ledger.aclose()
 
-    async def _while_none_starts(self, function: Callable[[], T]) -> T | None:
+    async def _while_none_starts[T](self, function: Callable[[], T]) -> T | None:
         """Call a function in a thread, under the shared directory's lock; None if that stays taken or on an I/O error."""
 
         def call() -> list[T]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from fencepost.cli.output import Part, Table, Warn
 from fencepost.cli.recover import started_dependants
@@ -23,8 +23,6 @@ from fencepost.models.outstanding.resolutions import (
     outcome_text,
 )
 from fencepost.models.runs import ShowForm
-
-T = TypeVar("T")
 
 MAX_PREVIEWED: Final = 10
 """A longer list is printed in full only when the person chooses from it, or answers for all of it."""
@@ -81,7 +79,7 @@ class Item[T]:
         return list(dict.fromkeys(filter(None, (self.canceller, *self.cautions))))
 
 
-class Topic(Protocol[T]):
+class Topic[T](Protocol):
     """A numbered list of similar work.
 
     Attributes:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from msgspec import structs
 
@@ -21,8 +21,6 @@ from fencepost.models.common import NAME_FORM, ActionForm
 from fencepost.models.runs import ShowForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.ids import NAME
-
-T = TypeVar("T")
 
 PROGRESS_ROWS: Final = 1_000
 
@@ -117,7 +115,7 @@ class Session:
     def is_operator(self) -> bool:
         return self.own.caller.role == "operator"
 
-    def read(self, call: Read[T]) -> T:
+    def read[T](self, call: Read[T]) -> T:
         return self.client.read(call).value
 
     def read_workers(self) -> StatusForm:
@@ -126,7 +124,7 @@ class Session:
             return health.with_workers(self.own.first_status, self.read(api.workers()))
         return structs.replace(self.own.first_status, workers=None)  # only the owner knows them
 
-    def report_progress(self, values: Iterable[T], description: str) -> Iterator[T]:
+    def report_progress[T](self, values: Iterable[T], description: str) -> Iterator[T]:
         """Yield the values, and print a line such as "2,000 runs read..." after each `PROGRESS_ROWS`."""
         for count, value in enumerate(values, 1):
             yield value

@@ -4,7 +4,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Concatenate, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from fencepost.client.aio import run_steps
 from fencepost.client.application.base import BaseClient
@@ -17,8 +17,6 @@ from fencepost.client.application.signatures import check_options, describe_as
 from fencepost.client.messages import Steps
 
 # ruff: noqa: SLF001 - the job handle and these functions are parts of the client
-
-T = TypeVar("T")
 
 
 def _method[**P, T](
@@ -66,7 +64,7 @@ class AsyncJob(BaseJob["AsyncClient"]):
     cancel = _method(HandleOperations.cancel)
     wait = _method(HandleOperations.wait)
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         return await self._client._run(steps)
 
 
@@ -122,5 +120,5 @@ class AsyncClient(BaseClient[SessionPool]):
     def _create_queues(self) -> CallQueues:
         return CallQueues(asyncio.get_running_loop)
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         return await run_steps(steps, self._pool.send)

@@ -5,7 +5,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Concatenate, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.call_queue import CallQueues
@@ -18,8 +18,6 @@ from fencepost.client.messages import Steps
 from fencepost.client.sync import run_steps
 
 # ruff: noqa: SLF001 - the job handle and these functions are parts of the client
-
-T = TypeVar("T")
 
 
 def _method[**P, T](operation: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
@@ -62,7 +60,7 @@ class Job(BaseJob["Client"]):
     cancel = _method(HandleOperations.cancel)
     wait = _method(HandleOperations.wait)
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return self._client._run(steps)
 
 
@@ -121,5 +119,5 @@ class Client(BaseClient[ConnectionPool]):
     def _create_queues(self) -> CallQueues:
         return CallQueues(threading.main_thread)  # the same for all threads
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return run_steps(steps, self._pool.send, time.sleep)

@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.change_warnings import log_warnings
@@ -36,8 +36,6 @@ from fencepost.client.retry_engine import (
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Call, Change
 from fencepost.models.uuid7 import uuid7, uuid7_ms
-
-T = TypeVar("T")
 
 MAX_TRY_S: Final = 10.0
 _FINAL_FAULTS: Final = frozenset({FaultKind.REFUSED, FaultKind.UNAUTHORIZED})
@@ -105,7 +103,7 @@ class Retrier:
         self._queues = queues
         self._reads, self._changes = _Availability(), _Availability()
 
-    def read(self, call: Call[T], within_s: float = math.inf) -> Steps[Result[T]]:
+    def read[T](self, call: Call[T], within_s: float = math.inf) -> Steps[Result[T]]:
         """Fetch an up-to-date result within the client's timeout and `within_s`, or raise `NotDone`."""
         tries = Tries(request=Request.of(call, None), parse=partial(_decode, call))
         result = yield from self._run_in_turn(tries, within_s)
@@ -113,7 +111,7 @@ class Retrier:
             raise self._error(tries.cause)
         return result
 
-    def change(self, call: Change[T], key: str | None, *, is_new: bool = False) -> Steps[T]:
+    def change[T](self, call: Change[T], key: str | None, *, is_new: bool = False) -> Steps[T]:
         """Send a change, retrying under one idempotency key; return its result, or raise `NotDone` or `OutcomeUnknown`.
 
         None generates a key. A given `key` must be a UUIDv7, or this raises ValueError. Unless `is_new`, the change may
@@ -135,7 +133,7 @@ class Retrier:
             raise unsettled(key, error) from error
         raise OutcomeUnknown(str(error), key=key, code=error.code, status=error.status)
 
-    def _run_in_turn(self, tries: Tries[T], within_s: float) -> Steps[T | None]:
+    def _run_in_turn[T](self, tries: Tries[T], within_s: float) -> Steps[T | None]:
         """Wait for the client's earlier calls, then retry this one. Only a read may have a finite `within_s`.
 
         The wait counts against the client's timeout only while the cluster is unavailable. Any number of calls can
@@ -161,7 +159,7 @@ class Retrier:
         finally:
             queue.leave(turn)
 
-    def _retry(self, tries: Tries[T], total_s: float, availability: _Availability) -> Steps[T | None]:
+    def _retry[T](self, tries: Tries[T], total_s: float, availability: _Availability) -> Steps[T | None]:
         """Retry a call for `total_s`, and record how it ended."""
         result = yield from self._engine.run(tries, Limits(total_s=total_s, try_s=min(MAX_TRY_S, self._timeout_s / 2)))
         if result is not None or tries.cause.kind in _FINAL_FAULTS:

@@ -6,20 +6,18 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.errors import ConfigError
 from fencepost.config.client_file import TEST_PROCESS_VARIABLE
 from fencepost.worker.task import CURRENT_RUN
 
-C = TypeVar("C")
-
 
 class InMemoryCluster(Protocol):
     """A test's cluster, as its tasks see it."""
 
-    def client_from_env(self, kind: type[C], timeout: Duration) -> C:
+    def client_from_env[C](self, kind: type[C], timeout: Duration) -> C:
         """Return the result of `kind.from_env` in a task."""
 
     def client_like(self, other: object) -> object:

@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
@@ -43,7 +43,6 @@ _COMMAND_AT_STOP: Final = "keeps running, and the next start reattaches to it"
 _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is cancelled after the drain period"
 _WAY_OUT: Final = "if one hangs, press Ctrl-C twice to kill it, and start `fencepost dev` again"
 
-T = TypeVar("T")
 _Versions: TypeAlias = dict[Path, tuple[int, ...] | None]
 
 
@@ -323,7 +322,7 @@ class ScheduleFollower:
             ]
         return []
 
-    def _send_change(self, call: Change[T]) -> Result[T]:
+    def _send_change[T](self, call: Change[T]) -> Result[T]:
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
     def report_runs(self, print_task_output: Callable[[], Collection[str]] = frozenset) -> None:

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, Self, TypeVar, cast
+from typing import Any, Final, NamedTuple, Self, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,8 +30,6 @@ This drains a backlog even with two levels of 32 dependents each.
 MAX_EVIDENCE_CHARS: Final = 5_000
 """Per event; longer than any attestation or report."""
 _COMPACT_SINCE: Final = Feature.COMPACT_EVENTS.since
-
-T = TypeVar("T")
 
 
 class Cause(Struct, frozen=True, gc=False):
@@ -123,7 +121,7 @@ class Commit:
         """Return whether this command's cluster version has a behavior."""
         return feature.is_in(self.version)
 
-    def compute_once(self, op: Apply, compute: Callable[[Commit, Apply], T]) -> T:
+    def compute_once[T](self, op: Apply, compute: Callable[[Commit, Apply], T]) -> T:
         """Return `compute(self, op)`, which an apply's scope check and its handler share. Only the last is kept."""
         if self._computed is None or self._computed[0] is not op:
             self._computed = op, compute(self, op)

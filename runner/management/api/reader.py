@@ -7,7 +7,6 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -19,8 +18,6 @@ from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.replies import json_reply
 from fencepost.runner.management.api.request_kinds import Page, Read, ReadContext
 from fencepost.runner.management.forms.log_url import render_log_url
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +45,7 @@ class Reader:
             await asyncio.sleep(0)
         return json_reply(rows, stale_index=stale_index, next_page=form.next)
 
-    async def evaluate(self, query: Callable[[sqlite3.Connection, ReadContext], T | Sliced[T]]) -> T:
+    async def evaluate[T](self, query: Callable[[sqlite3.Connection, ReadContext], T | Sliced[T]]) -> T:
         """Return the result of a query, after all its slices."""
 
         def search() -> Sliced[T]:
@@ -58,7 +55,7 @@ class Reader:
 
         return await self.scan(search())
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Wait for this credential's time budget, run a query and charge its duration.
 
         The budget is checked after waiting for the tables, when many readers wake at once.
@@ -75,7 +72,7 @@ class Reader:
             await self.budget.wait(self.account)
         return found[0]
 
-    async def scan(self, search: Sliced[T]) -> T:
+    async def scan[T](self, search: Sliced[T]) -> T:
         """Run the slices of a search, yielding to the event loop whenever this credential has used its time."""
         result = slices.advance(search, None)
         while not isinstance(result, tuple):
@@ -83,7 +80,7 @@ class Reader:
                 result = await self.read(partial(slices.advance, search))
         return result[0]
 
-    async def run_budgeted(self, step: Callable[[], T]) -> T:
+    async def run_budgeted[T](self, step: Callable[[], T]) -> T:
         """Wait for this credential's time budget, call `step` and charge its time to the credential."""
         await self.budget.wait(self.account)
         with self.budget.charging(self.account, self.context.clock.mono_s):

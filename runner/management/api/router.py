@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -16,7 +16,6 @@ from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import ParsedRequest
 
-Q = TypeVar("Q", bound=Struct)
 Parse = Callable[[Request], ParsedRequest]
 Precondition = Callable[[sqlite3.Connection, Voter, Principal, Any], None]
 KnownRefusal = Callable[[sqlite3.Connection, Any], OpResult | None]
@@ -49,7 +48,7 @@ class Router:
     def __init__(self) -> None:
         self.endpoints: list[Endpoint] = []
 
-    def get(self, route: ReadRoute[..., Q, Any]) -> Callable[[Callable[[Request, Q], ParsedRequest]], Parse]:
+    def get[Q: Struct](self, route: ReadRoute[..., Q, Any]) -> Callable[[Callable[[Request, Q], ParsedRequest]], Parse]:
         """Return a decorator that registers a request parser, which is also given the validated query."""
 
         def register(parse: Callable[[Request, Q], ParsedRequest]) -> Parse:

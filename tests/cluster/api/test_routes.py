@@ -4,7 +4,6 @@ import asyncio
 import json
 import sqlite3
 from collections.abc import AsyncIterator, Callable
-from typing import TypeVar
 
 import pytest
 import structlog
@@ -21,8 +20,6 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import PeerStatus, Status
 from tests.support.in_memory import InMemory
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
-
-T = TypeVar("T")
 
 TOKEN = b"cluster-SECRETSECRETSECRET"
 OPERATOR = b"operator-SECRETSECRETSECRET"
@@ -51,7 +48,7 @@ class FakeNode:
     def status(self) -> Status:
         return STATUS
 
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+    async def read[T](self, query: Callable[[sqlite3.Connection], T]) -> T:
         if self.closed:
             raise NotApplied(NotAppliedReason.CLOSED)
         return query(self.db)

@@ -6,7 +6,7 @@ and operator choices are `ONWARD`; the liveness check requires a goal state to b
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
@@ -17,7 +17,6 @@ from tests.explore.search.checkpoint import CLUSTER, SCHEDULE, Change, Checkpoin
 from tests.explore.search.ledgers import LedgerModel
 from tests.explore.search.state import BUDGETS, Incarnation, State, Task
 
-T = TypeVar("T")
 ONWARD, FAULT, PERSON = "onward", "fault", "person"
 NOBODY = -1
 
@@ -49,7 +48,7 @@ class World:
             for n in range(self.bounds.attempts)
         }
 
-    def memoized(self, key: object, make: Callable[[], T]) -> T:
+    def memoized[T](self, key: object, make: Callable[[], T]) -> T:
         """Memoize `make()` under `key`."""
         found = self.remembered.get(key)
         if found is None:

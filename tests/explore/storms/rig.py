@@ -7,12 +7,10 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.explore.storms import plan
 from tests.explore.storms.network import Network
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).parents[3]
 HANG_S = 30.0
@@ -166,7 +164,7 @@ class StormCluster:
             connection.close()
         return answer[1] if answer else None
 
-    async def wait_for(self, what: str, probe: Callable[[], Awaitable[T | None]]) -> T:
+    async def wait_for[T](self, what: str, probe: Callable[[], Awaitable[T | None]]) -> T:
         """Poll `probe` and return its first truthy result. After `HANG_S`, fail with every voter's status."""
         deadline_s = asyncio.get_running_loop().time() + HANG_S
         while not (found := await probe()):

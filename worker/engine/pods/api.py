@@ -11,7 +11,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import aiohttp
 import msgspec
@@ -42,8 +42,6 @@ REQUIRED_PERMISSIONS: Final = (
 )
 """The verbs and resources that this module uses in each Kubernetes namespace."""
 OPTIONAL_PERMISSIONS: Final = (("list", "events"),)
-
-_R = TypeVar("_R", bound=Resource)
 
 
 class ApiError(Exception):
@@ -118,7 +116,7 @@ class PodApi:
         """Return a node, or None if it does not exist."""
         return await self._get_object(f"/api/v1/nodes/{name}", Node)
 
-    async def _get_object(self, path: str, kind: type[_R]) -> _R | None:
+    async def _get_object[R: Resource](self, path: str, kind: type[R]) -> R | None:
         try:
             async with self._request("GET", path) as body:
                 return msgspec.json.decode(await body.read(), type=kind)

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from fencepost.worker.ports import Clock
 
@@ -13,10 +13,7 @@ class _Labelled(Protocol):
     label: str
 
 
-T = TypeVar("T", bound=_Labelled)
-
-
-class RunningCalls(set[T]):
+class RunningCalls[T: _Labelled](set[T]):
     """Changed only on the event loop. Finished calls are kept so that another thread can report which one stalled."""
 
     def __init__(self, clock: Clock) -> None:

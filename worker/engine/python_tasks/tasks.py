@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from types import FunctionType
-from typing import Final, TypeVar
+from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
@@ -58,7 +58,6 @@ _MAX_POLL_S: Final = 0.25
 _SIGNAL_POLL_S: Final = 0.1
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
 
-T = TypeVar("T")
 
 _log = get_logger("worker.tasks")
 
@@ -370,7 +369,7 @@ class Call:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
-    def _labelled(self, method: Callable[[Call], T]) -> Callable[[], T]:
+    def _labelled[T](self, method: Callable[[Call], T]) -> Callable[[], T]:
         """Bind a copy of a method that is named after this call, so that a crash dump's stack identifies the run."""
         return partial(FunctionType(method.__code__.replace(co_name=self.label), method.__globals__), self)
 

@@ -18,7 +18,6 @@ from fencepost.models.runs import ShowForm
 from fencepost.worker.task import interruptible_run
 
 T = TypeVar("T")
-Status = TypeVar("Status", JobForm, ShowForm)
 Page: TypeAlias = Steps[tuple[Sequence[T], str | None]]
 """Returns some rows of a list, and the cursor of the next page or None."""
 Pages: TypeAlias = Callable[[str | None], Page[T]]
@@ -36,7 +35,7 @@ class BaseOperations:
 
     retrier: Retrier
 
-    def _change_checking_bytes(self, call: Change[T], key: str | None) -> Steps[T]:
+    def _change_checking_bytes[T](self, call: Change[T], key: str | None) -> Steps[T]:
         """Send a change. Raises TypeError if a connected worker would not decode the bytes in its arguments."""
         try:
             return (yield from self.retrier.change(call, key))
@@ -45,7 +44,7 @@ class BaseOperations:
                 raise TypeError(str(fault)) from None
             raise
 
-    def poll(
+    def poll[Status: (JobForm, ShowForm)](
         self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
     ) -> Steps[Status]:
         """Repeat a read with backoff until its state is final. Raises like `Client.wait`, naming `subject`."""

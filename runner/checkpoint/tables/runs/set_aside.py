@@ -13,11 +13,9 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.tables.schema import IN_LANE, IS_DELIVERY, LANE, NEXT_IN_LINE
-
-T = TypeVar("T")
 
 MAX_PASSED_OVER: Final = 200
 """Entries that one turn sets aside. If there are more, the next turn follows at once."""
@@ -223,7 +221,7 @@ class SetAside:
             self._restore_changed(db)
         self._changed.clear()
 
-    def scan(
+    def scan[T](
         self,
         queue: Queue,
         examine: Callable[[Position, Position, Causes], Iterable[tuple[Position, T | Obstacle]]],

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import asdict, replace
 
@@ -56,8 +56,6 @@ from fencepost.worker.protocol.declarations import MAX_CHECKED, Declarations
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
-T = TypeVar("T")
-
 DAY_MS: Final = 86_400_000
 MAX_CLOCK_AGE_S: Final = 10.0
 _LACKS_WORKER: Final = frozenset({"pool", "task", "kind", "user"})
@@ -71,7 +69,7 @@ class _ListCap:
     limit: int
     truncated: set[str] = field(default_factory=set)
 
-    def first(self, name: str, items: Iterable[T]) -> list[T]:
+    def first[T](self, name: str, items: Iterable[T]) -> list[T]:
         rest = iter(items)
         found = list(islice(rest, self.limit))
         self.truncated.update(name for _ in islice(rest, 1))
