@@ -16,7 +16,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from itertools import islice
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 MAX_WHOLE_BYTES: Final = 980
@@ -63,7 +62,7 @@ class Identifiers(NamedTuple):
         labels: the words after which even a short number is an identifier, as in "order 503".
     """
 
-    masks: Mapping[str, str] = MappingProxyType({})
+    masks: Mapping[str, str] = frozendict()
     labels: frozenset[str] = frozenset()
 
 

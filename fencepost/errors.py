@@ -3,7 +3,6 @@
 import errno
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
-from types import MappingProxyType
 
 
 class Exit(IntEnum):
@@ -98,7 +97,7 @@ class Uncertain(Exception):
         self,
         key: str,
         reason: str,
-        retry_options: Mapping[str, Sequence[object]] = MappingProxyType({}),
+        retry_options: Mapping[str, Sequence[object]] = frozendict(),
         *,
         is_final: bool = False,
         refusal: Failure | None = None,

@@ -5,7 +5,6 @@ Listeners serve only these routes, and the console forwards only those marked `r
 """
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.cluster.http.access import VOTERS, Access, NamespaceScope
@@ -18,7 +17,7 @@ READ_ONLY_ROLES: Final = frozenset({VIEWER, INSPECTOR})
 BROWSER_ROLES: Final = READ_ONLY_ROLES | {"operator"}
 """The roles whose invitations the console redeems, and whose tokens a single sign-on proxy may supply."""
 ROLES: Final = ("operator", "recovery", INSPECTOR, VIEWER, "worker", "cluster", INVITED)
-GRANTABLE_ROLES: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
+GRANTABLE_ROLES: Final[Mapping[str, tuple[str, ...]]] = frozendict(
     {"operator": ("operator", INSPECTOR, VIEWER, "worker"), "recovery": ("recovery",)}
 )
 """The roles that each role may grant and revoke. Only recovery staff can grant the right to attest."""
@@ -42,7 +41,7 @@ _CHANGE_ALL: Final = Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE, stdin=True)
 RoutePermissions = Mapping[tuple[str, str], Access]
 """Permissions by method and route pattern."""
 
-CLUSTER: Final[RoutePermissions] = MappingProxyType(
+CLUSTER: Final[RoutePermissions] = frozendict(
     {
         ("GET", "/cluster/raft"): VOTERS,
         ("GET", "/cluster/status"): VOTERS,
@@ -53,7 +52,7 @@ CLUSTER: Final[RoutePermissions] = MappingProxyType(
         ("*", "/cluster/relay"): VOTERS,  # the original caller is then checked against MANAGEMENT
     }
 )
-ADMISSION: Final[RoutePermissions] = MappingProxyType(
+ADMISSION: Final[RoutePermissions] = frozendict(
     {
         ("POST", "/v1/poll"): _WORKERS,
         ("POST", "/v1/permits"): _WORKERS,
@@ -63,28 +62,28 @@ ADMISSION: Final[RoutePermissions] = MappingProxyType(
         ("POST", JOIN): _INVITED,  # a new host reaches this listener
     }
 )
-CERTIFICATES: Final[RoutePermissions] = MappingProxyType(
+CERTIFICATES: Final[RoutePermissions] = frozendict(
     {("POST", "/v1/certificate"): Access(frozenset({"worker"}), NamespaceScope.UNRESTRICTED)}
 )
 """On the admission listener, too."""
-SCOPE: Final[RoutePermissions] = MappingProxyType(
+SCOPE: Final[RoutePermissions] = frozendict(
     {("GET", "/v1/scope"): Access(frozenset({"worker"}), NamespaceScope.UNRESTRICTED)}
 )
-OWNER_WATCH: Final[RoutePermissions] = MappingProxyType(
+OWNER_WATCH: Final[RoutePermissions] = frozendict(
     {("GET", "/v1/owner"): Access(frozenset({"worker", INVITED}), NamespaceScope.UNRESTRICTED)}
 )
-VOTER_JOIN: Final[RoutePermissions] = MappingProxyType(
+VOTER_JOIN: Final[RoutePermissions] = frozendict(
     {("POST", "/v1/voters/join"): _INVITED, ("POST", "/v1/voters/join/disk"): _INVITED}
 )
 """On the admission listener of the voter that issued the invitation."""
-VOTER_INVITE: Final[RoutePermissions] = MappingProxyType(
+VOTER_INVITE: Final[RoutePermissions] = frozendict(
     {
         ("POST", "/v1/voters/invite"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
         ("GET", "/v1/voters/invitations"): _MANAGE_CREDENTIALS,
     }
 )
 """On the management listener. They are never relayed, and inviting also needs a credential from the voter's files."""
-MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
+MANAGEMENT: Final[RoutePermissions] = frozendict(
     {
         ("GET", "/healthz"): _HEALTH_CHECK,
         ("GET", "/readyz"): _HEALTH_CHECK,
@@ -161,7 +160,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", JOIN): _INVITED,  # any voter passes it on to the owner
     }
 )
-PROBES: Final[RoutePermissions] = MappingProxyType(
+PROBES: Final[RoutePermissions] = frozendict(
     {
         ("GET", "/healthz"): Access(frozenset(), NamespaceScope.UNRESTRICTED, anyone=True),
         ("GET", "/readyz"): Access(frozenset(), NamespaceScope.UNRESTRICTED, anyone=True),
@@ -172,9 +171,9 @@ PROBES: Final[RoutePermissions] = MappingProxyType(
 )
 """For the optional `listen.probes` listener."""
 LEADER_CHECK_PATH: Final = "/readyz/leader"
-LEADER_CHECK: Final[RoutePermissions] = MappingProxyType({("GET", LEADER_CHECK_PATH): PROBES["GET", "/readyz"]})
+LEADER_CHECK: Final[RoutePermissions] = frozendict({("GET", LEADER_CHECK_PATH): PROBES["GET", "/readyz"]})
 """For the console on a voter's host, which has no token."""
-LISTENERS: Final[Mapping[str, RoutePermissions]] = MappingProxyType(
+LISTENERS: Final[Mapping[str, RoutePermissions]] = frozendict(
     {
         "cluster": CLUSTER,
         "admission": {**ADMISSION, **CERTIFICATES, **SCOPE, **OWNER_WATCH, **VOTER_JOIN},

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from datetime import date
 from itertools import chain, compress
 from operator import ne
-from types import MappingProxyType
 from typing import Annotated, Final, Literal, NamedTuple, TypeAlias
 from urllib.parse import quote, unquote
 
@@ -29,7 +28,7 @@ LATENESS_MS: Final = 60_000
 MAX_MOVE_MS: Final = (MAX_MOVE_DAYS + 2) * 86_400_000
 """No nominal time is this far from its moved time, whatever the clocks of its zone do in between."""
 
-_FILE_KEYS: Final = MappingProxyType(
+_FILE_KEYS: Final = frozendict(
     {
         "calendars": "calendar",
         "deadline_s": "deadline",

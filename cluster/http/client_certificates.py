@@ -1,13 +1,12 @@
 """Requires voters and workers to present a client certificate that matches their bearer token."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Any, Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 
-_ROLES: Final[Mapping[str, str]] = MappingProxyType({"cluster": "voter", "worker": "worker"})
+_ROLES: Final[Mapping[str, str]] = frozendict({"cluster": "voter", "worker": "worker"})
 """The certificate role required for each token role. Other roles need no certificate."""
 
 

@@ -10,8 +10,7 @@ mentions it, which keeps the rows identical on all voters.
 
 import sqlite3
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
-from types import MappingProxyType
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from fencepost.cluster.entry import INITIAL_INDEX, Change
@@ -38,7 +37,7 @@ class Configuration:
         disks: of each voter, oldest first; the last one is current, the others are retired for ever.
     """
 
-    disks: Mapping[str, tuple[VoterDisk, ...]] = field(default_factory=lambda: MappingProxyType({}))
+    disks: Mapping[str, tuple[VoterDisk, ...]] = frozendict()
 
     def disk(self, name: str) -> VoterDisk | None:
         """Return a voter's current disk; None if it is unknown here."""
@@ -66,7 +65,7 @@ class Configuration:
                 known = tuple(each for each in known if each.disk_id != disk.disk_id)
             if all(each.disk_id != disk.disk_id for each in known):
                 disks[name] = tuple(sorted((*known, disk)))
-        return Configuration(MappingProxyType(disks))
+        return Configuration(frozendict(disks))
 
 
 def genesis_configuration(identity: Identity) -> Configuration:

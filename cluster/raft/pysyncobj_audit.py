@@ -8,7 +8,6 @@ import hashlib
 from collections.abc import Mapping
 from importlib import metadata
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final
 
 import pysyncobj
@@ -18,7 +17,7 @@ from fencepost.cluster.errors import Unfit
 
 VERSION: Final = "0.3.17"
 
-FILES: Final[Mapping[str, str]] = MappingProxyType(
+FILES: Final[Mapping[str, str]] = frozendict(
     {
         "__init__.py": "4966a9dd893542b1b0e0fcef3d2ea44f2f40919d66b684992e5511be7503c036",
         "atomic_replace.py": "43a5252a241939b7f457cbbf39480260c91f0d2035a62b170bf1e1d20d0f9c1d",

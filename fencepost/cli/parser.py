@@ -3,14 +3,13 @@
 import argparse
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Any, Final, NoReturn, TypeAlias, override
 
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.errors import InputError
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
-SYNONYMS: Final = MappingProxyType(
+SYNONYMS: Final = frozendict(
     {
         "kill": "cancel",
         "pause": "disable",

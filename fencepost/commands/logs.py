@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from textwrap import shorten
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.cli.job_output import escape_controls, has_caught_up
@@ -25,7 +24,7 @@ from fencepost.worker.engine.output import MERGED_STDERR
 WAIT_HELP: Final = "stream the output until the run finishes; exit with 1 if it fails"
 SEARCHED_RUNS: Final = 100
 NOT_STARTED: Final = frozenset({"refused", "not_started"})
-STREAMS: Final = MappingProxyType({"stdout": "standard output", "stderr": "standard error"})
+STREAMS: Final = frozendict({"stdout": "standard output", "stderr": "standard error"})
 POLL_S: Final = 0.5
 NO_OWNER_WARNING_MS: Final = 3_000  # delay before warning; most elections are shorter
 MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line

@@ -7,7 +7,6 @@ from dataclasses import replace
 from functools import cache, partial
 from http import HTTPStatus
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final
 
 import msgspec
@@ -25,7 +24,7 @@ from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.stdin.line_splitter import MAX_LINE_BYTES, Line, LineDefect
 
 MAX_PLAIN_BYTES: Final = 16 << 10  # room for the longest statement; shlex reads letter by letter
-_LINE_ERRORS: Final = MappingProxyType(
+_LINE_ERRORS: Final = frozendict(
     {
         LineDefect.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; it was not executed",
         LineDefect.CUT_OFF: "the input ended without a newline; the last line was not executed",

@@ -2,7 +2,6 @@
 
 import ssl
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.manual import cite
@@ -15,14 +14,14 @@ _UNTRUSTED: Final = (
 )
 _UNKNOWN_ISSUER: Final = frozenset({7, 18, 19, 20, 21})  # OpenSSL's X509_V_ERR_…
 
-_VERIFY: Final[Mapping[int, str]] = MappingProxyType(
+_VERIFY: Final[Mapping[int, str]] = frozendict(
     {  # OpenSSL's X509_V_ERR_…
         9: f"its certificate is not valid yet: {_CLOCK}",
         10: f"its certificate has expired: {_CLOCK}; a worker that cannot renew its own needs a new one (see {cite('docs/operate/tls.md')})",
         26: "it presented a client-only certificate: this is not a voter's address",
     }
 )
-_REASONS: Final[Mapping[str, str]] = MappingProxyType(
+_REASONS: Final[Mapping[str, str]] = frozendict(
     {
         "HTTP_REQUEST": "it sent plain HTTP to a TLS listener: configure [tls] on that host and use https:// for this address",
         "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it presented no certificate: configure [tls] on that host",

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from pathlib import Path
-from types import MappingProxyType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Protocol
 
 from fencepost.worker.engine.base import Engine
@@ -349,7 +349,7 @@ class SimulatedHarness:
         self.machine.end(self.machine.works[self.run_id, 1], 0)
 
 
-HARNESSES: Mapping[str, Callable[[Path], EngineHarness]] = MappingProxyType(
+HARNESSES: Mapping[str, Callable[[Path], EngineHarness]] = frozendict(
     {
         "commands": CommandHarness,
         "webhooks": WebhookHarness,

@@ -6,7 +6,6 @@ questions: whether the work has stopped, and what it did.
 
 from collections.abc import Mapping
 from enum import Enum
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -90,7 +89,7 @@ ROWS: Final = (
     ),
 )
 
-VERDICTS: Final[Mapping[tuple[Kind, Ending, StopCause | None], Verdict]] = MappingProxyType(
+VERDICTS: Final[Mapping[tuple[Kind, Ending, StopCause | None], Verdict]] = frozendict(
     {
         (kind, row.ending, cause): verdict
         for row in ROWS

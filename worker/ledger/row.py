@@ -19,7 +19,6 @@ or remote job that another launched. To *attest* is to state, as an operator, th
 """
 
 from enum import Enum
-from types import MappingProxyType
 from typing import Final, assert_never
 
 from msgspec import Struct
@@ -283,7 +282,7 @@ class Denied(Struct, frozen=True):
 Decision = Done | Denied
 
 # (state, command) -> next state. A pair that is not listed is denied.
-TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
+TRANSITIONS: Final = frozendict[tuple[RowState | None, type[Command]], RowState](
     {
         # Only an attempt without a row can be reserved, so an assignment that arrives twice starts nothing new.
         # A consumed row is deleted only once the cluster no longer has its attempt (`retention.py`).

@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.client.formatting import plural
@@ -15,7 +14,7 @@ from fencepost.models.facts import Fact, ValueChange
 from fencepost.models.outstanding.resolutions import UNDO
 from fencepost.models.runs import EventForm
 
-_VERBS: Final = MappingProxyType(
+_VERBS: Final = frozendict(
     {
         "accept_clock": "accepted the clocks",
         "acquire": "took over",

@@ -3,7 +3,6 @@
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Final
 
 from msgspec import UNSET
@@ -16,7 +15,7 @@ from fencepost.models.facts import ValueChange
 from fencepost.models.runs import EventForm
 from fencepost.models.schedules import ScheduleForm
 
-_OVERLAP: Final = MappingProxyType(
+_OVERLAP: Final = frozendict(
     {
         "skip": "skip the new run",
         "queue_one": "queue only the newest run",
@@ -25,7 +24,7 @@ _OVERLAP: Final = MappingProxyType(
         "allow": "run concurrently",
     }
 )
-_LATE: Final = MappingProxyType({"latest": "latest only", "all": "all missed runs", "none": "none"})
+_LATE: Final = frozendict({"latest": "latest only", "all": "all missed runs", "none": "none"})
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,16 +4,15 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.models.deliveries import EndpointForm
 from fencepost.models.queries import DeliveryOrRange
 
-_LABELS: Final = MappingProxyType(
+_LABELS: Final = frozendict(
     {"well": ("Healthy", "succeeded"), "failing": ("Failing", "failed"), "off": ("Disabled", "cancelled")}
 )
-_REASONS: Final = MappingProxyType(
+_REASONS: Final = frozendict(
     {
         "missed_window": "its deadline had passed before it was sent",
         "refused": "the worker refused to send it",

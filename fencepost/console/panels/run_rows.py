@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.client.records import (
@@ -33,7 +32,7 @@ LATE_S: Final = 1.0
 """Smaller delays are not shown."""
 NO_RETRY: Final = "no automatic retry"
 """For the reason `permanent`, which even a passing error has if the work is not idempotent."""
-SKIP_REASONS: Final = MappingProxyType(
+SKIP_REASONS: Final = frozendict(
     {
         "dst_gap": "skipped by a DST change",
         "excluded": "excluded by the schedule",
@@ -56,7 +55,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "withdrawn": "its rerun was withdrawn",
     }
 )
-_CONTRADICTIONS: Final = MappingProxyType(
+_CONTRADICTIONS: Final = frozendict(
     {
         "succeeded": "that the work succeeded",
         "failed": "that the work failed",

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.client.records import AnyRun, duration_s, last_attempt
@@ -16,10 +15,10 @@ from fencepost.runner.management.forms.fact_text import loss_reason
 from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK
 
 MIN_SAMPLES: Final = 5
-_CREATIONS: Final = MappingProxyType(
+_CREATIONS: Final = frozendict(
     {"materialise": "Due", "after": "Due", "trigger": "Triggered", "backfill": "Backfilled", "restore": "Restored"}
 )
-_TRANSITIONS: Final = MappingProxyType(
+_TRANSITIONS: Final = frozendict(
     {
         "adopt": "Adopted",
         "attest": "Attested",
@@ -37,11 +36,9 @@ _TRANSITIONS: Final = MappingProxyType(
         "withdraw": "Rerun withdrawn",
     }
 )
-_JOB_REQUESTS: Final = MappingProxyType({"submit_job": "Submitted", "reschedule_job": "Rescheduled"})
+_JOB_REQUESTS: Final = frozendict({"submit_job": "Submitted", "reschedule_job": "Rescheduled"})
 _FINAL_STATES: Final = frozenset({"Succeeded", "Failed", "Cancelled", "NotLaunched", "Quiesced"})
-_STATE_LABELS: Final = MappingProxyType(
-    {"NotLaunched": "Never launched", "Cancelling unresolved": "Stop not confirmed"}
-)
+_STATE_LABELS: Final = frozendict({"NotLaunched": "Never launched", "Cancelling unresolved": "Stop not confirmed"})
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,6 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import lru_cache
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.manual import cite
@@ -25,7 +24,7 @@ from fencepost.runner.calendar.cron.fields import FIELDS, HOUR, MINUTE, MONTH, S
 from fencepost.runner.calendar.errors import BadExpression
 
 MAX_CHARS: Final = 1_000
-ALIASES: Final = MappingProxyType(
+ALIASES: Final = frozendict(
     {
         "@hourly": "0 * * * *",
         "@daily": "0 0 * * *",

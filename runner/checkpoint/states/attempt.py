@@ -25,7 +25,6 @@ Terms:
 """
 
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
@@ -181,7 +180,7 @@ def _default_rules() -> dict[Pair, Rule]:
     return rules
 
 
-MOVES: Final = MappingProxyType[Pair, Rule](
+MOVES: Final = frozendict[Pair, Rule](
     {
         **_default_rules(),
         (None, Claim): Transition((_CLAIMED,), _CLAIM_GUARDS),

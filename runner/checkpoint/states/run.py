@@ -17,7 +17,6 @@ Terms:
     attested: an operator has stated that the work has stopped.
 """
 
-from types import MappingProxyType
 from typing import Final
 
 from msgspec import Struct
@@ -144,7 +143,7 @@ class Reopen(Struct, frozen=True, gc=False):
 Command = Start | Settle | Cancel | Close | Displace | Restore | Reopen
 COMMANDS: Final[tuple[type[Command], ...]] = (Start, Settle, Cancel, Close, Displace, Restore, Reopen)
 
-MOVES: Final = MappingProxyType[tuple[RunState, type[Command]], tuple[RunState, ...]](
+MOVES: Final = frozendict[tuple[RunState, type[Command]], tuple[RunState, ...]](
     {
         # Only a Pending run starts an attempt, so none starts while another may be running.
         (_PENDING, Start): (_ACTIVE,),

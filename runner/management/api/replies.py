@@ -1,7 +1,6 @@
 """Builds JSON responses, and errors that state whether the request took effect."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 import msgspec
@@ -28,7 +27,7 @@ DISKS_LOW: Final = (
 )
 
 CONFLICT: Final = 409
-TITLES: Final = MappingProxyType({403: "Forbidden", 404: "Not Found", 409: "Conflict", 422: "Unprocessable Content"})
+TITLES: Final = frozendict({403: "Forbidden", 404: "Not Found", 409: "Conflict", 422: "Unprocessable Content"})
 # Reasons that mean an invalid request (422) rather than a conflict with the current state (409).
 UNPROCESSABLE: Final = frozenset(
     {
@@ -72,7 +71,7 @@ def json_reply(form: object, *, stale_index: int | None = None, next_page: str |
     return Reply(body=msgspec.json.encode(form), headers=headers)
 
 
-def result_reply(result: OpResult, model: type, extra_fields: Mapping[str, object] = MappingProxyType({})) -> Reply:
+def result_reply(result: OpResult, model: type, extra_fields: Mapping[str, object] = frozendict()) -> Reply:
     """Return the response for a committed result. A refusal is final.
 
     Args:
@@ -118,9 +117,7 @@ def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]
         return fields
 
 
-def refusal_problem(
-    code: str, detail: Mapping[str, object] = MappingProxyType({}), advice: Advice | None = None
-) -> Problem:
+def refusal_problem(code: str, detail: Mapping[str, object] = frozendict(), advice: Advice | None = None) -> Problem:
     """Return the HTTP error, with advice, for a state machine reason code: 403, 404, 422 or by default 409.
 
     Its outcome is `not_done`, except for `LOST_RESULT_CODES`. A caller that knows more than `detail` holds can pass

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable
 from itertools import groupby
-from types import MappingProxyType
 from typing import Final
 
 from msgspec import UNSET, UnsetType
@@ -42,7 +41,7 @@ from fencepost.runner.schedule_spec import After
 MAX_EXAMINED: Final = 50
 _WAS_DISABLED: Final = "the schedule was disabled then"
 _DISABLED_OR_MAX_RUNS: Final = "the schedule was disabled then, or had reached `max_runs`"
-_SKIPPED: Final = MappingProxyType(
+_SKIPPED: Final = frozendict(
     {
         "missed_window": "it missed its start time, and `catch_up` did not allow a late run",
         "excluded": "the schedule excluded it at the time",
@@ -55,7 +54,7 @@ _SKIPPED: Final = MappingProxyType(
         "shadow": "the schedule was in shadow mode",
     }
 )
-_MAY_HAVE_RUN: Final = MappingProxyType(
+_MAY_HAVE_RUN: Final = frozendict(
     {
         RESTORED: "it may have run before the cluster was restored",
         PRUNED: "it may have run: its history was pruned; see `retention` and `keep` in `fencepost show {name}`",

@@ -5,7 +5,6 @@ its steps would find nothing wrong either. `test_full_walks.py` runs the full on
 """
 
 from dataclasses import replace
-from types import MappingProxyType
 from typing import Final
 
 from tests.explore.search.bounds import Bounds
@@ -159,7 +158,7 @@ FULL: Final = (
     replace(_ONCE, name="once-webhook", webhook=True, attempts=2, ends="SF"),
 )
 
-_LARGER: Final = MappingProxyType(
+_LARGER: Final = frozendict(
     {
         "one+": {"workers": 2},
         "retry+": {"attempts": 3, "remote": True},

@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
-from types import MappingProxyType
 from typing import Final, Self
 from weakref import WeakValueDictionary
 
@@ -84,7 +83,7 @@ class CommandEngine:
         self._secrets = secrets
         self._output = OutputFolder(data_dir / "output")
         self._disk = DiskSpace(data_dir)
-        self._host_env = MappingProxyType(_default_environment(host_env))
+        self._host_env = frozendict(_default_environment(host_env))
         self._clock = clock
         self._limits = limits if limits is not None else Limits()
         self._boot = host.boot_id()

@@ -2,7 +2,6 @@
 
 import sqlite3
 from functools import partial
-from types import MappingProxyType
 from typing import Final
 
 from msgspec import UNSET, UnsetType
@@ -59,7 +58,7 @@ ATTESTING_DOES_NOT: Final = (
     "undo the job's effects or establish its result",
     "prove that effects outside of Fencepost have stopped: only the attester vouches for that",
 )
-ATTESTING: Final = MappingProxyType({"attesting_does_not": ATTESTING_DOES_NOT})
+ATTESTING: Final = frozendict({"attesting_does_not": ATTESTING_DOES_NOT})
 """Included in every response to an attestation."""
 MAX_ATTEMPT_DIGITS: Final = 10
 
