@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import batched
 from typing import Final
 from urllib.parse import unquote
 
@@ -183,8 +184,7 @@ def batches(
     """
     query = selection.query
     only_pending = "Active" not in str(query.get("state") or "Active")
-    for start in range(0, len(matches), MAX_BATCH):
-        batch = matches[start : start + MAX_BATCH]
+    for batch in batched(matches, MAX_BATCH, strict=False):
         run_ids = [each.run.run_id for each in batch if each.run is not None]
         if query["action"] == "rerun":
             options = {name: bool(query.get(name)) for name in RERUN_OPTIONS}

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import batched
 
 from fencepost.client import api
 from fencepost.client.sync import Client
@@ -12,10 +13,8 @@ from fencepost.models.queries import NAMES_PER_PAGE
 
 def fetch_definitions(client: Client, names: Collection[str]) -> dict[str, ApplyBody]:
     """Return the stored definition of each NAMESPACE/NAME, omitting those that cannot be read."""
-    ordered = sorted(names)
     found: dict[str, ApplyBody] = {}
-    for first in range(0, len(ordered), NAMES_PER_PAGE):
-        batch = ordered[first : first + NAMES_PER_PAGE]
+    for batch in batched(sorted(names), NAMES_PER_PAGE, strict=False):
         with suppress(Failure):
             rows = client.read_all(api.definitions(names=",".join(batch))).value
             found |= {f"{row.namespace}/{row.name}": row.definition for row in rows}

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import batched
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -375,10 +376,8 @@ class Admission:
         """Record that a worker is monitoring lost or handed-over attempts. On failure, its next poll retries."""
         identity = (contact.worker, contact.incarnation, contact.ledger)
         with contextlib.suppress(NotApplied, OutcomeUnknown):
-            for first in range(0, len(monitored), MAX_ITEMS):
-                await self._runner.submit_all(
-                    [ResumeOp(*key, *identity) for key in monitored[first : first + MAX_ITEMS]]
-                )
+            for batch in batched(monitored, MAX_ITEMS, strict=False):
+                await self._runner.submit_all([ResumeOp(*key, *identity) for key in batch])
 
     async def _check_lineage(self, message: WorkerMessage) -> None:
         """Raise `LineageRefused` if the message is from another cluster or a later generation."""

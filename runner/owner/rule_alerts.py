@@ -8,7 +8,7 @@ import dataclasses
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import count, islice
+from itertools import batched, count, islice
 from math import inf
 from typing import Final, TypeVar, get_args
 
@@ -325,5 +325,5 @@ class RuleAlerts:
 
     def _storing(self, op: ConditionChanged, members: Sequence[AlertMember]) -> Change:
         """Return operations that store members of an alert, and notify nobody."""
-        starts = range(0, len(members), MEMBERS_PER_OP)
-        return [replace(op, update=AlertUpdate(tuple(members[n : n + MEMBERS_PER_OP]))) for n in starts]
+        batches = batched(members, MEMBERS_PER_OP, strict=False)
+        return [replace(op, update=AlertUpdate(batch)) for batch in batches]

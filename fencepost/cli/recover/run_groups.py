@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import batched
 from typing import Final, NamedTuple
 
 from fencepost.client.grouping import group_by
@@ -53,7 +54,7 @@ def split_into_questions(runs: Sequence[DecisionForm]) -> list[Sequence[Decision
     if len(runs) < MIN_GROUP:
         return [[run] for run in runs]
     groups = sorted(group_by(runs, lambda run: run.group), key=len, reverse=True)
-    return [group[start : start + MAX_GROUP] for group in groups for start in range(0, len(group), MAX_GROUP)]
+    return [batch for group in groups for batch in batched(group, MAX_GROUP, strict=False)]
 
 
 def natural_key(name: str) -> list[str | int]:

@@ -1,6 +1,7 @@
 """The second step: asks whether the work of finished runs was done, and resolves or reruns them as answered."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import batched
 from typing import Final
 
 from msgspec import UNSET
@@ -303,8 +304,8 @@ class RunTopic:
         # Each run was found unchanged after all these marks were read, so the latest hides no change to any of them.
         mark = max((run.mark for run in runs if run.mark), key=Mark.parse, default=None)
         key = self._session.new_key()  # under one key, the rerun of a manual run does not outdate the others
-        for start in range(0, len(runs), MAX_BATCH):
-            run_ids = [run.run_id for run in runs[start : start + MAX_BATCH]]
+        for batch in batched(runs, MAX_BATCH, strict=False):
+            run_ids = [run.run_id for run in batch]
             if answer.outcome is None:
                 call = RERUN_BATCH.call(review.rerun_body(run_ids, mark, current=answer.current))
             else:

@@ -5,6 +5,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import batched
 from typing import Final
 
 from fencepost.cli.output import ByDestination, Page, Part, RelativeTime, ShellCommand, Table, state
@@ -159,8 +160,8 @@ def _proved_commands(
             yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in group)
             continue
         options = [f"--row {cell(format_row(row))}" for row in attested_rows(group)]
-        for first in range(0, len(options), MAX_ATTESTED):
-            yield _attest_command_hint(" ".join([selector, *options[first : first + MAX_ATTESTED]]), recovery_config)
+        for batch in batched(options, MAX_ATTESTED, strict=False):
+            yield _attest_command_hint(" ".join([selector, *batch]), recovery_config)
 
 
 def _attest_commands(

@@ -5,6 +5,7 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import UNSET
@@ -274,9 +275,9 @@ def _check_later_steps(context: Context, read_state: ReadState) -> Sliced[OpResu
     if (patterns := context.request.principal.targets) is None:
         return None
     pruned_ids = [row.schedule_id for row in context.plan.remaining]
-    for start in range(0, len(pruned_ids), SLICE):
+    for batch in batched(pruned_ids, SLICE, strict=False):
         db = yield
-        if refusal := ScopeCheck(read_state(db).commit, patterns).check_removals(pruned_ids[start : start + SLICE]):
+        if refusal := ScopeCheck(read_state(db).commit, patterns).check_removals(batch):
             return refusal
     return None
 

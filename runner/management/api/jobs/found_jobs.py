@@ -7,6 +7,7 @@ import asyncio
 import sqlite3
 from collections.abc import Sequence
 from functools import partial
+from itertools import batched
 from typing import Final
 
 from fencepost.cluster.http.auth import Principal
@@ -50,8 +51,7 @@ async def find_jobs(voter: Voter, principal: Principal, ops: Sequence[SubmitJob]
     if not (await voter.confirm_leadership() and voter.owner.is_owner):
         raise unavailable("This voter could not confirm that it still leads")
     results: list[OpResult | None] = []
-    for start in range(0, len(ops), JOBS_PER_STEP):
-        step = ops[start : start + JOBS_PER_STEP]
+    for step in batched(ops, JOBS_PER_STEP, strict=False):
         results += await voter.node.read(partial(_find, voter=voter, principal=principal, ops=step))
         await asyncio.sleep(0)  # a read that need not wait does not yield
     return results
