@@ -15,7 +15,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import islice
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, override
 
 from aiohttp import web
 from aiohttp.abc import AbstractStreamWriter
@@ -222,6 +222,7 @@ class GuardedServer(web.Server):
         self._held.discard(connection)
         self._waiting.pop(connection, None)
 
+    @override
     def pre_shutdown(self) -> None:
         """Take no more requests. Abort unfinished TLS handshakes: aiohttp has yet to see them, and would serve them."""
         super().pre_shutdown()
@@ -291,6 +292,7 @@ class GuardedConnection(web.RequestHandler):
         self._server.untrack(self)
         self._cancel_header_deadline()
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Serve, or answer 503 if the server is full: the links to other voters need descriptors too.
 
@@ -319,6 +321,7 @@ class GuardedConnection(web.RequestHandler):
         if self._raw_transport is not None:
             self._raw_transport.abort()
 
+    @override
     async def start(self) -> None:
         """Serve requests until the connection closes, and pass any `FailStop` to the `fail_stop` callback."""
         try:
@@ -326,6 +329,7 @@ class GuardedConnection(web.RequestHandler):
         except FailStop as stop:
             self._fail_stop(stop)
 
+    @override
     def data_received(self, data: bytes) -> None:
         """Parse bytes and update the header deadline. After a rejection, discard them so the client can finish.
 
@@ -340,12 +344,14 @@ class GuardedConnection(web.RequestHandler):
         if self._discarded_bytes > LINGER_MAX_BYTES:
             self.force_close()
 
+    @override
     def connection_lost(self, exc: BaseException | None) -> None:
         """Wake the tasks that wait for the disconnect, and release the connection's slot."""
         self._disconnected.set()
         self.release_slot()
         super().connection_lost(exc)
 
+    @override
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
@@ -360,6 +366,7 @@ class GuardedConnection(web.RequestHandler):
         with self._server.counting_as_slow(self, caller):
             return await super().finish_response(request, resp, start_time)
 
+    @override
     def handle_error(
         self,
         request: web.BaseRequest,
@@ -435,6 +442,7 @@ class FileResponse(web.Response):
         super().__init__(status=status, body=file, headers=headers)
         self._file = file
 
+    @override
     async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
         """Send the headers; close the file if that fails, since `write_eof` is then not called."""
         with ExitStack() as undoing:
@@ -443,6 +451,7 @@ class FileResponse(web.Response):
             undoing.pop_all()
         return writer
 
+    @override
     async def write_eof(self, data: bytes = b"") -> None:
         """Send the file, then close it."""
         try:
@@ -465,6 +474,7 @@ class _LingeringResponse(web.Response):
         self._linger = linger
         self.force_close()
 
+    @override
     async def write_eof(self, data: bytes = b"") -> None:
         """Finish the response, then await `linger` before the connection closes."""
         await super().write_eof(data)
@@ -474,6 +484,7 @@ class _LingeringResponse(web.Response):
 class _RedactingFilter(logging.Filter):
     """Replaces aiohttp's log records, which may quote a request, with redacted ones."""
 
+    @override
     def filter(self, record: logging.LogRecord) -> bool:
         """Drop the record and log only its level, logger name and exception type instead."""
         error = record.exc_info[0] if record.exc_info else None

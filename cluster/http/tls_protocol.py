@@ -7,7 +7,7 @@ descriptor.
 import asyncio
 import ssl
 from asyncio.sslproto import SSLProtocol
-from typing import Final
+from typing import Final, override
 
 from fencepost.cluster.http.aiohttp_server import GuardedConnection, GuardedServer
 from fencepost.cluster.http.pacing import Pacer
@@ -65,6 +65,7 @@ class _TlsProtocol(SSLProtocol):
             ssl_shutdown_timeout=SHUTDOWN_S,
         )
 
+    @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Reserve a connection slot and start the handshake, or abort the connection if no slot is free."""
         assert isinstance(transport, asyncio.Transport)
@@ -75,6 +76,7 @@ class _TlsProtocol(SSLProtocol):
         else:
             transport.abort()
 
+    @override
     def buffer_updated(self, nbytes: int) -> None:
         """Record that the client has sent data, then process the bytes as usual."""
         self._received_data = True
@@ -99,6 +101,7 @@ class _TlsProtocol(SSLProtocol):
             self._raw_transport.resume_reading()
             super()._do_handshake()  # type: ignore[misc]  # missing from typeshed
 
+    @override
     def connection_lost(self, exc: BaseException | None) -> None:
         """Release the slot, even if the handshake failed, and break the reference cycles of aiohttp and asyncio.
 

@@ -5,7 +5,7 @@ This file uses only public names; `cluster/raft/pysyncobj_translator.py` uses th
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, override
 
 from pysyncobj import SyncObjConf, syncobj
 from pysyncobj.journal import Journal
@@ -29,6 +29,7 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
     def __init__(self, log: LogStore) -> None:
         self._log: Final = log
 
+    @override
     def add(self, command: bytes, idx: int, term: int) -> None:
         """Append an entry to the log, in memory until the next sync."""
         self._log.append(command, idx, term)
@@ -42,35 +43,44 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
         """Return the number of retained log entries, excluding compacted ones."""
         return len(self._log.entries)
 
-    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803 - the library's names
+    @override
+    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
         """Set the term and vote, in memory until the next sync."""
         self._log.set_term(term, votedForNodeId)
 
-    def getCurrentTerm(self) -> int:  # noqa: N802 - the library's name
+    @override
+    def getCurrentTerm(self) -> int:
         return self._log.term
 
-    def getVotedForNodeId(self) -> str | None:  # noqa: N802 - the library's name
+    @override
+    def getVotedForNodeId(self) -> str | None:
         return self._log.voted_for
 
-    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803 - the library's names
+    @override
+    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
         """Set the log's commit index in memory; raise `FailStop` if it decreases or is beyond the log."""
         self._log.set_commit(raftCommitIndex)
 
-    def getRaftCommitIndex(self) -> int:  # noqa: N802 - the library's name
+    @override
+    def getRaftCommitIndex(self) -> int:
         return self._log.commit_index
 
+    @override
     def clear(self) -> NoReturn:
         """Fail: the library must never drop entries."""
         raise FailStop("the library tried to clear the log")
 
-    def deleteEntriesFrom(self, entryFrom: int) -> NoReturn:  # noqa: N802, N803 - the library's names
+    @override
+    def deleteEntriesFrom(self, entryFrom: int) -> NoReturn:
         """Fail: only our append handler may truncate."""
         raise FailStop(f"the library tried to truncate the log at {entryFrom}")
 
-    def deleteEntriesTo(self, entryTo: int) -> NoReturn:  # noqa: N802, N803 - the library's names
+    @override
+    def deleteEntriesTo(self, entryTo: int) -> NoReturn:
         """Fail: only `cluster/raft/maintenance.py` may compact, and only entries durable in checkpoint.db."""
         raise FailStop(f"the library tried to compact the log to {entryTo}")
 
+    @override
     def _destroy(self) -> None:
         """Leave the log open; the replica closes it."""
 
@@ -111,6 +121,7 @@ class TransportAdapter(Transport):  # type: ignore[misc]  # the library carries 
         self._post = post
         self.by_leader_transfer = False
 
+    @override
     def send(self, node: PeerNode, message: dict[str, Any]) -> bool:
         """Queue a vote request. Any other message means that a guard is missing, and raises `FailStop`."""
         if message["type"] != "request_vote":

@@ -4,11 +4,11 @@
 `cluster/raft/pysyncobj_audit.py` checks that all the names exist.
 """
 
-# ruff: noqa: N802, N803, SLF001 - the library's own names are read, called and replaced here
+# ruff: noqa: SLF001 - the library's own names are read, called and replaced here
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, override
 
 from pysyncobj import SyncObj
 
@@ -111,6 +111,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     def _append_proposals(self) -> None:
         """Append the queued proposals."""
 
+    @override
     def _SyncObj__setState(self, newState: int) -> None:
         """Set the Raft role, and call `_leadership_ended` if this voter stops leading."""
         led = self.role == "leader"
@@ -118,22 +119,27 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         if led and self.role != "leader":
             self._leadership_ended()
 
+    @override
     def _SyncObj__onBecomeLeader(self) -> None:
         """Redirect PySyncObj's hook to the overridable `_become_leader`."""
         self._become_leader()
 
+    @override
     def _SyncObj__applyLogEntries(self) -> bool:
         """Apply committed entries in place of PySyncObj; False tells it that no extra send is needed."""
         self._apply_committed()
         return False
 
+    @override
     def _SyncObj__sendAppendEntries(self) -> None:
         """Replace PySyncObj's replication with `_send_entries`."""
         self._send_entries()
 
+    @override
     def _checkCommandsToApply(self) -> None:
         """Append queued proposals to the log, in place of PySyncObj's own command queue."""
         self._append_proposals()
 
+    @override
     def _SyncObj__tryLogCompaction(self) -> None:
         """Disable the library's compaction and snapshots (hazards L1, L2)."""

@@ -12,7 +12,7 @@ from concurrent.futures import Executor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO, Final, cast
+from typing import BinaryIO, Final, cast, override
 
 from fencepost import fsync
 from fencepost.cluster.ports import Identity
@@ -76,9 +76,11 @@ class _PinnedStream(io.RawIOBase):
     def __init__(self, pinned: PinnedFile) -> None:
         self._pinned, self._offset = pinned, 0
 
+    @override
     def readable(self) -> bool:
         return True
 
+    @override
     def read(self, size: int = -1, /) -> bytes:
         try:
             content = self._pinned.read_at(self._offset, self._pinned.total if size < 0 else size)
@@ -87,6 +89,7 @@ class _PinnedStream(io.RawIOBase):
         self._offset += len(content)
         return content
 
+    @override
     def close(self) -> None:
         self._pinned.release()
         super().close()

@@ -62,10 +62,12 @@ class Parser(argparse.ArgumentParser):
         examples = "".join(f"  {line}\n" for line in self.examples)
         return super().format_help(formatter) + (f"\nexamples:\n{examples}" if examples else "")
 
+    @override
     def error(self, message: str) -> NoReturn:
         """Raise a one-line InputError instead of printing the usage."""
         raise InputError(f"{message} (see `{self.prog} --help`)")
 
+    @override
     def _check_value(self, action: argparse.Action, value: object) -> None:
         """Report a usage error for an invalid choice, suggesting a synonym or the nearest one, or else listing all."""
         if action.choices is not None and value not in action.choices:
@@ -75,7 +77,8 @@ class Parser(argparse.ArgumentParser):
             hint = f"did you mean {quoted(synonym)}?" if synonym in known else suggestion(word, known)
             self.error(f"invalid {kind} {quoted(word)}; {hint}")
 
-    def parse_args(self, args: Any = None, namespace: Any = None) -> Any:  # noqa: ANN401  # argparse's own
+    @override
+    def parse_args(self, args: Any = None, namespace: Any = None) -> Any:  # argparse's own
         """Parse arguments, suggesting the nearest option for an unknown one."""
         parsed, unknown = self.parse_known_args(args, namespace)
         if unknown:
@@ -96,6 +99,7 @@ class Parser(argparse.ArgumentParser):
     def options(self) -> list[str]:
         return [option for each in self._actions for option in each.option_strings]
 
+    @override
     def print_help(self, file: object = None) -> NoReturn:
         """Raise `Help` with the help text instead of printing it; `file` is ignored."""
         del file

@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from threading import Thread
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, override
 
 from fencepost.failover.probe import OwnerView
 from fencepost.failover.selector import CHECK_INTERVAL_S, Abandoned, Probe, VoterSelector
@@ -134,12 +134,15 @@ class _Reader(io.RawIOBase):
         self._file = sock.makefile("rb", buffering=0)
         self._receive_into = receive_into
 
+    @override
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: Any) -> int:  # noqa: ANN401 - any writable buffer
+    @override
+    def readinto(self, buffer: Any) -> int:
         return self._receive_into(buffer)
 
+    @override
     def close(self) -> None:
         self._file.close()
         super().close()

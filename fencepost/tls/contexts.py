@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
+from typing import Any, Final, override
 
 from fencepost import linux
 from fencepost.tls.authority import CertificateError
@@ -68,6 +68,7 @@ def _private_file(content: bytes) -> Iterator[str]:
 class _ObjectToVoter(ssl.SSLObject):
     """The client's end of an asyncio connection."""
 
+    @override
     def do_handshake(self) -> None:
         super().do_handshake()
         _reject_console(self.getpeercert())
@@ -76,7 +77,8 @@ class _ObjectToVoter(ssl.SSLObject):
 class _SocketToVoter(ssl.SSLSocket):
     """The client's end of a blocking connection."""
 
-    def do_handshake(self, block: bool = False) -> None:  # noqa: FBT001, FBT002 - the base class's signature
+    @override
+    def do_handshake(self, block: bool = False) -> None:
         super().do_handshake(block)
         _reject_console(self.getpeercert())
 

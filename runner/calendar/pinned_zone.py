@@ -4,7 +4,7 @@ from bisect import bisect_right
 from datetime import datetime, timedelta, tzinfo
 from functools import lru_cache
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 import msgspec
 
@@ -103,6 +103,7 @@ class _PinnedZone(tzinfo):
             [new.from_s + pick(old.offset_s, new.offset_s) for old, new in pairwise(pin.periods)] for pick in (max, min)
         ]
 
+    @override
     def fromutc(self, dt: datetime, /) -> datetime:
         """Convert UTC to local time by the pinned offsets, or by the installed zone outside the pinned range."""
         at_s = _naive_seconds(dt)
@@ -113,6 +114,7 @@ class _PinnedZone(tzinfo):
         repeated = index > 0 and at_s + offset_s < self._local_starts[0][index - 1]
         return (dt + timedelta(seconds=offset_s)).replace(fold=int(repeated))
 
+    @override
     def utcoffset(self, dt: datetime | None, /) -> timedelta | None:
         """Return the pinned offset for a local time, or the installed zone's outside the pinned range."""
         if dt is None:
@@ -121,9 +123,11 @@ class _PinnedZone(tzinfo):
         offset_s = self._periods[bisect_right(self._local_starts[dt.fold], local_s)].offset_s
         return timedelta(seconds=offset_s) if local_s - offset_s in self._covered else self._installed.utcoffset(dt)
 
+    @override
     def dst(self, _: datetime | None, /) -> None:
         return None
 
+    @override
     def tzname(self, _: datetime | None, /) -> None:
         return None
 

@@ -3,7 +3,7 @@
 import warnings
 from collections.abc import Callable
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated, Any, override
 
 import msgspec
 from pydantic import AliasChoices, AliasPath, Field, TypeAdapter, ValidationError
@@ -21,38 +21,48 @@ class _Schemas(GenerateJsonSchema):
     It also marks where a key that is not declared would be lost (`READS_ONLY` and `READS_ANY`).
     """
 
+    @override
     def generate_inner(self, schema: Any) -> dict[str, Any]:
         described = super().generate_inner(schema)
         is_unvalidated = schema["type"] == "any" and bool(described)  # `SkipValidation` keeps its type's JSON Schema
         return {**described, READS_ANY: True} if is_unvalidated else described
 
+    @override
     def function_before_schema(self, schema: Any) -> dict[str, Any]:
         return super().function_before_schema(schema) | _mark_validator(schema)
 
+    @override
     def function_wrap_schema(self, schema: Any) -> dict[str, Any]:
         return super().function_wrap_schema(schema) | _mark_validator(schema)
 
+    @override
     def function_plain_schema(self, schema: Any) -> dict[str, Any]:
         return super().function_plain_schema(schema) | _mark_validator(schema)
 
+    @override
     def tagged_union_schema(self, schema: Any) -> dict[str, Any]:
         described = super().tagged_union_schema(schema)
         return {**described, READS_ANY: True} if callable(schema["discriminator"]) else described
 
+    @override
     def dataclass_schema(self, schema: Any) -> dict[str, Any]:
         return super().dataclass_schema(schema) | _mark_read_keys(schema)
 
+    @override
     def typed_dict_schema(self, schema: Any) -> dict[str, Any]:
         return super().typed_dict_schema(schema) | _mark_read_keys(schema)
 
+    @override
     def handle_invalid_for_json_schema(self, *_: object, **__: object) -> dict[str, Any]:
         return {}
 
+    @override
     def default_schema(self, schema: Any) -> dict[str, Any]:
         described, factory = super().default_schema(schema), schema.get("default_factory")
         is_empty = factory in (list, dict, set, frozenset, tuple)  # pydantic omits the result of a default factory
         return {**described, "default": {} if factory is dict else []} if is_empty else described
 
+    @override
     def model_schema(self, schema: Any) -> dict[str, Any]:
         described, model = super().model_schema(schema), schema["cls"]
         by_name = model.model_config.get("populate_by_name") or model.model_config.get("validate_by_name")

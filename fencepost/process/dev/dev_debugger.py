@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import Empty
 from types import FrameType, TracebackType
-from typing import IO, ClassVar, Final, cast
+from typing import IO, ClassVar, Final, cast, override
 
 from fencepost import dev_link
 from fencepost.worker.engine.python_tasks import task_hooks
@@ -87,9 +87,11 @@ class _Console(code.InteractiveConsole):
         super().__init__({"exit": sys.exit, "quit": sys.exit, **names})  # the built-in ones close `sys.stdin`
         self._streams = streams
 
+    @override
     def write(self, data: str) -> None:
         self._streams.write(data)
 
+    @override
     def raw_input(self, prompt: str = "") -> str:
         self.write(prompt)
         if line := self._streams.readline():
@@ -111,19 +113,22 @@ class _TaskDebugger(pdb.Pdb):
         super().__init__(stdin=streams, stdout=streams, skip=skip, nosigint=True, readrc=readrc)
         self._is_stepping = False
 
+    @override
     def set_trace(self, frame: FrameType | None = None, *, commands: Iterable[str] | None = None) -> None:
         """Pause in a frame. The inherited method would make other tasks reuse this debugger."""
         if not self._skip_in_child():
             self.rcLines.extend(commands or ())
             bdb.Bdb.set_trace(self, frame or sys._getframe(1))  # noqa: SLF001 - documented, despite its name
 
-    def do_interact(self, arg: str) -> None:  # noqa: ARG002 - the signature of every command
+    @override
+    def do_interact(self, arg: str) -> None:
         """Start an interpreter with the current frame's names. Ctrl-D or exit() returns to the debugger."""
         assert self.curframe is not None, "commands run in a frame"
         console = _Console({**self.curframe.f_globals, **self.curframe.f_locals}, self.stdout)
         with suppress(SystemExit):
             console.interact("*interactive*", exitmsg="")
 
+    @override
     def interaction(self, frame: FrameType | None, traceback: TracebackType | BaseException | None) -> None:
         """Prompt for commands until one resumes the task. After an exception, there is no `frame`."""
         if frame is None and self._skip_in_child():
@@ -142,6 +147,7 @@ class _TaskDebugger(pdb.Pdb):
         finally:
             self.terminal.release(after_s=_STEP_S if self._is_stepping and not self.quitting else 0.0)
 
+    @override
     def set_continue(self) -> None:
         self._is_stepping = False
         super().set_continue()

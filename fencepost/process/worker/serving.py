@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import AsyncContextDecorator, AsyncExitStack, contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from fencepost.cluster.errors import Unfit
 from fencepost.process.worker.green_threads import private_running_loop
@@ -141,6 +141,7 @@ class _WorkerThread(threading.Thread):
         self._until_cancelled = Future[None]()
         self._drained = threading.Event()
 
+    @override
     def run(self) -> None:
         """Run the worker on a new event loop, passing a startup error to `ready` and a later one to its `error`."""
         try:

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import Any, Final
+from typing import Any, Final, override
 
 import msgspec
 import yaml
@@ -18,6 +18,7 @@ _JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?')
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]  # libyaml is optional
     """Keeps `2024-02-30`, `12:30` and `=` as strings, as Kubernetes does."""
 
+    @override
     def resolve(self, kind: type, value: str | None, implicit: object) -> str:
         """Resolve a YAML tag, keeping timestamps, `=` and values with a colon as strings."""
         tag: str = super().resolve(kind, value, implicit)

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Any, Final
+from typing import Any, Final, override
 
 from aiohttp import TCPConnector
 from aiohttp.abc import AbstractResolver, ResolveResult
@@ -91,6 +91,7 @@ class _Resolver(AbstractResolver):
     def __init__(self, allowed: Sequence[Network]) -> None:
         self._allowed = allowed
 
+    @override
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
@@ -108,6 +109,7 @@ class _Resolver(AbstractResolver):
             )
         return found
 
+    @override
     async def close(self) -> None:
         """Nothing to close."""
 

@@ -6,7 +6,7 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from threading import Event
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from fencepost.worker.task import Run
 from fencepost.worker.task_logger import task_logger
@@ -121,7 +121,8 @@ class _HandlersOnly(logging.Logger):
         super().__init__(original.name, original.getEffectiveLevel())
         self.filters = original.filters
 
-    def callHandlers(self, record: logging.LogRecord) -> None:  # noqa: N802 - overrides
+    @override
+    def callHandlers(self, record: logging.LogRecord) -> None:
         for handler in _handlers() or filter(None, [logging.lastResort]):
             if record.levelno >= handler.level:
                 handler.handle(record)

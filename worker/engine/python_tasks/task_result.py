@@ -6,7 +6,7 @@ import reprlib
 import traceback
 from contextlib import suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType, TracebackType
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, override
 
 from fencepost.error_digest import MAX_WHOLE_BYTES, find_identifiers, truncation_note
 from fencepost.worker.engine.python_tasks import task_log
@@ -48,6 +48,7 @@ class _ShortRepr(reprlib.Repr):
             setattr(self, limit, _MAX_LINE)
         self._parts_left = _MAX_PARTS
 
+    @override
     def repr1(self, x: object, level: int) -> str:
         self._parts_left -= 1
         if self._parts_left < 0:
@@ -260,6 +261,7 @@ def describe_exception(fault: BaseException) -> str:
 class EscapingFormatter(logging.Formatter):
     """Keeps control characters in exception messages from reaching a terminal or log file."""
 
+    @override
     def format(self, record: logging.LogRecord) -> str:
         """Return the message and traceback, with control characters other than tab and newline escaped."""
         return escape(super().format(record))

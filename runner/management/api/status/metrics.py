@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -105,6 +105,7 @@ class _Families(Collector):
     def __init__(self, families: Iterable[Metric]) -> None:
         self._families = families
 
+    @override
     def collect(self) -> Iterable[Metric]:
         return self._families
 
@@ -200,6 +201,7 @@ class _StatusCollector(Collector):
     ) -> None:
         self._form, self._drained, self._valid_workers, self._wall_s = form, drained, valid_workers, wall_s
 
+    @override
     def collect(self) -> Iterator[GaugeMetricFamily]:
         """Yield the cluster's status as gauges, omitting worker, overload and clock gauges if the status lacks them."""
         form = self._form
