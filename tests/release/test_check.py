@@ -1,7 +1,6 @@
 """The release check resumes where it stopped, and passes only if every test of every part has passed."""
 
 import os
-import re
 import shlex
 import subprocess
 import sys
