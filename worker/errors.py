@@ -12,6 +12,10 @@ class DataDirLocked(Unfit):
     """Another process is using the data directory."""
 
 
+class AnnotationImportError(Unfit, ImportError):
+    """The annotation of a task's parameter needs a lazy import that fails. Clients raise it too."""
+
+
 class LedgerBroken(BaseException):
     """Ledger I/O failed and its content is unknown. Nothing more may be launched from this ledger.
 

@@ -6,13 +6,12 @@ not receive it by accident. Where the signature allows both readings, a warning 
 
 import inspect
 import re
-import sys
+from annotationlib import Format, call_evaluate_function
 from functools import cache, partial
-from importlib import import_module
-from types import SimpleNamespace, UnionType
-from typing import Any, Final, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Final, NamedTuple, TypeAliasType, TypeVar
 
 from fencepost.worker.task import Function, Run
+from fencepost.worker.task_annotations import Namespace, evaluate, normalize, require_imports, union_members
 from fencepost.worker.task_logger import task_logger
 from fencepost.worker.unpatched_dates import real_date_classes, unpatched_globals
 
@@ -22,10 +21,6 @@ _RUN_NAMES: Final = frozenset({"run", ""})
 """Without surrounding underscores."""
 _CONTEXT_NAMES: Final = frozenset({"context", "ctx", "r"})
 _RUN_TEXT: Final = re.compile(r"(^|Optional\[|Annotated\[|\| *)['\"]?(\w+\.)*Run\b")
-_LAZY: Final[dict[str, Any]] = (
-    {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
-)
-"""From Python 3.14, reading a signature evaluates unquoted annotations, which may name typing-only imports."""
 
 
 class TaskParameters(NamedTuple):
@@ -44,12 +39,14 @@ class TaskParameters(NamedTuple):
 def task_parameters(name: str, function: Function) -> TaskParameters:
     """Read a task's parameters, and log any ambiguity once.
 
-    Raises TypeError if the run is not the first parameter, or an argument cannot be passed by name.
+    Raises TypeError if the run is not the first parameter, or an argument cannot be passed by name. Raises
+    AnnotationImportError if the type of the first parameter cannot be imported.
     """
     parameters = declared_parameters(name, function)
-    namespace = getattr(unwrap_function(function), "__globals__", {})
+    namespace = function_namespace(function)
     takes_run, ambiguity = False, ""
     if parameters and parameters[0].kind in _POSITIONAL:
+        require_parameter_imports(name, parameters[0], namespace)
         takes_run, ambiguity = _classify_first(parameters[0], _is_annotated_run(parameters[0], namespace))
     arguments = [each for each in parameters[takes_run:] if each.kind is not each.VAR_KEYWORD]
     for each in arguments:
@@ -76,11 +73,21 @@ def declared_parameters(name: str, function: Function) -> list[inspect.Parameter
     code = getattr(function, "__code__", None)
     forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
     try:
-        # From Python 3.14, this evaluates the annotations, and the function keeps the result.
-        with real_date_classes(), unpatched_globals(getattr(unwrap_function(function), "__globals__", {})):
-            return list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
+        # This evaluates the annotations, and the function keeps the result.
+        with real_date_classes(), unpatched_globals(function_namespace(function)):
+            signature = inspect.signature(function, follow_wrapped=forwards, annotation_format=Format.FORWARDREF)
     except (ValueError, TypeError) as fault:
         raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
+    return list(signature.parameters.values())
+
+
+def require_parameter_imports(task: str, parameter: inspect.Parameter, namespace: Namespace) -> None:
+    """Raise AnnotationImportError if a parameter's annotation needs an import that fails."""
+    require_imports(f"parameter {parameter.name} of task {task}", parameter.annotation, namespace)
+
+
+def function_namespace(function: Function) -> Namespace:
+    return getattr(unwrap_function(function), "__globals__", {})
 
 
 def unwrap_function(function: Function) -> Function:
@@ -110,24 +117,34 @@ def _classify_first(first: inspect.Parameter, is_annotated_run: bool | None) -> 
     return takes_run, f"its first parameter {name} {treatment}; {fix}"
 
 
-def _is_annotated_run(parameter: inspect.Parameter, namespace: dict[str, Any]) -> bool | None:
+def _is_annotated_run(parameter: inspect.Parameter, namespace: Namespace) -> bool | None:
     """Return whether the annotation is `Run`, possibly optional; None if there is none or it also admits other types."""
     if parameter.annotation is parameter.empty:
         return None
     try:
-        kind = get_type_hints(SimpleNamespace(__annotations__={"value": parameter.annotation}), namespace)["value"]
+        kind = evaluate(parameter.annotation, namespace)
     except Exception:  # noqa: BLE001 - an arbitrary expression, which may name typing-only imports
         text = str(getattr(parameter.annotation, "__forward_arg__", parameter.annotation))
         return True if _RUN_TEXT.search(text) else False if "[" in text else None
-    members = get_args(kind) if get_origin(kind) in {Union, UnionType} else (kind,)
-    if any(getattr(each, "__supertype__", each) is Run or Run in getattr(each, "__mro__", ()) for each in members):
+    members = union_members(kind)
+    if any(map(_names_run, members)):
         return True
     return None if any(map(_may_describe_run, members)) else False
 
 
+def _names_run(kind: object) -> bool:
+    """Return whether a type is `Run`, a subclass of it, or an alias that admits one."""
+    try:
+        members = union_members(normalize(kind))
+    except Exception:  # noqa: BLE001 - the value of an alias may name typing-only imports
+        text = call_evaluate_function(kind.evaluate_value, Format.STRING) if isinstance(kind, TypeAliasType) else ""
+        return bool(_RUN_TEXT.search(text))
+    return any(getattr(each, "__supertype__", each) is Run or Run in getattr(each, "__mro__", ()) for each in members)
+
+
 def _may_describe_run(kind: Any) -> bool:  # noqa: ANN401 - an annotation
     """Return whether a type checker could accept a `Run` for a type that does not name it."""
-    if kind is Any or kind is object or isinstance(kind, TypeVar) or getattr(kind, "__value__", None) is Run:
+    if kind is Any or kind is object or isinstance(kind, TypeVar):
         return True
     if not getattr(kind, "_is_protocol", False):
         return False

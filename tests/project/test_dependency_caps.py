@@ -3,13 +3,15 @@
 import re
 import tomllib
 
+import pytest
+
 from tests.project.test_host_packages import ROOT, pinned_versions
 
 
-def test_aiohttp_is_capped_at_the_locked_minor_version():
-    """Voters use its private names."""
-    major, minor, *_ = pinned_versions("requirements.lock")["aiohttp"].split(".")
-    caps = re.findall(r'"aiohttp>=[\d.]+,<([\d.]+)"', (ROOT / "pyproject.toml").read_text())
+@pytest.mark.parametrize("name", ["aiohttp", "msgspec"])
+def test_a_library_whose_private_names_are_used_is_capped_at_the_locked_minor_version(name):
+    major, minor, *_ = pinned_versions("requirements.lock")[name].split(".")
+    caps = re.findall(rf'"{name}>=[\d.]+,<([\d.]+)"', (ROOT / "pyproject.toml").read_text())
     assert caps == [f"{major}.{int(minor) + 1}"]
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Concatenate, overload
 
-from fencepost.worker.run_parameter import task_parameters
+from fencepost.worker.run_parameter import function_namespace, require_parameter_imports, task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
 from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
 from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning, task_warnings
@@ -29,21 +29,29 @@ def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
     """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is called.
 
     A function with several names is called by that of its outermost `@task`. Arguments are sent by name.
-    Defaults are not sent, so those of the worker's version apply.
+    Defaults are not sent, so those of the worker's version apply. Nor is a sentinel that is its parameter's default.
 
     Raises:
         TypeError: the function is not registered, or the arguments do not fit its parameters.
+        ImportError: the type of the first parameter, or of one that is passed, needs a lazy import that fails.
     """
     name, function = _find_task(task)
     for warning in filter(None, (dropped_decorator_warning(name, task), missing_attempts_warning(name))):
         log_once(warning)
-    parameters = task_parameters(name, behind_async_to_sync(function))
+    declared = behind_async_to_sync(function)
+    parameters = task_parameters(name, declared)
     try:
         bound = inspect.Signature(parameters.arguments).bind(*args, **kwargs)
     except TypeError as error:
         reason = "; ".join(filter(None, (str(error), parameters.ambiguity)))
         raise TypeError(f"invalid call of task {name}: {reason}") from None
-    return TaskCall(name, dict(bound.arguments), _registration_number(name) or None)
+    sent = {}
+    for key, value in bound.arguments.items():
+        parameter = bound.signature.parameters[key]
+        if not (isinstance(value, sentinel) and value is parameter.default):
+            require_parameter_imports(name, parameter, function_namespace(declared))
+            sent[key] = value
+    return TaskCall(name, sent, _registration_number(name) or None)
 
 
 def is_replaced(task: object) -> bool:

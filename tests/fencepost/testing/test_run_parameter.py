@@ -11,6 +11,15 @@ from fencepost.worker import run_parameter
 from fencepost.worker.engine.python_tasks.signature import signatures
 from fencepost.worker.errors import Unfit
 
+ALIASES = """
+KEEP = sentinel("KEEP")
+type Job = Run
+type Maybe[T] = T | None
+type OptionalJob = Maybe[Annotated[Job, 1]]
+type TypingOnly = absent.Run | None
+type Anything = Any
+"""
+
 
 class HasKey(Protocol):
     idempotency_key: str
@@ -24,6 +33,7 @@ def _warn_again():
 def define(parameters):
     """Register a task that records the value of its first parameter."""
     scope = {"Run": Run, "Any": Any, "Annotated": Annotated, "HasKey": HasKey, "Alias": Run, "seen": []}
+    exec(ALIASES, scope)
     exec(f"def work({parameters}): seen.extend([*locals().values()][:1])", scope)
     return fencepost.task("work")(scope["work"]), scope["seen"]
 
@@ -34,6 +44,9 @@ def define(parameters):
         *((each, Run, False) for each in ("run", "_", "_run, /", "run=None", "run: Any", "run: 'Absent'")),
         *((f"job: {each}", Run, False) for each in ("Run", "'Alias'", "'absent.Run'", "Annotated[Run, 1]")),
         ("job: Run | None = None", Run, False),
+        *((f"job: {each}", Run, False) for each in ("Job", "Maybe[Run]", "'OptionalJob'", "TypingOnly", "Job | KEEP")),
+        ("since: Maybe[str] = None", None, False),
+        ("since: Anything = None", None, False),
         *((each, Run, True) for each in ("job", "job: Any", "job: HasKey", "ctx=None", "run: int", "run=False")),
         ("everything=False", False, False),
         ("everything: bool = False", False, False),
@@ -60,7 +73,9 @@ def test_a_value_for_an_untyped_first_parameter_is_refused_with_the_fix():
         fencepost.call(define("order")[0], 42)
 
 
-@pytest.mark.parametrize("parameters", ["order: int, run: Run", "*, run: Run | None = None"])
+@pytest.mark.parametrize(
+    "parameters", ["order: int, run: Run", "*, run: Run | None = None", "order: int, job: OptionalJob"]
+)
 def test_a_run_that_is_not_first_is_refused(parameters):
     with pytest.raises(Unfit, match=r"make it the first parameter, or call fencepost\.current_run"):
         signatures({"work": define(parameters)[0]})

@@ -8,7 +8,7 @@ from enum import Enum, StrEnum
 from importlib import import_module
 from itertools import count
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple, NotRequired, Optional, TypedDict
+from typing import Annotated, Any, NamedTuple, NotRequired, Optional, ReadOnly, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -41,6 +41,20 @@ class Payment(msgspec.Struct, rename="camel"):
 
 class Note(TypedDict):
     extra: NotRequired["dict[str, Any]"]
+
+
+class Open(TypedDict, extra_items=Any, total=False):
+    fixed: ReadOnly[Any]
+
+
+class Branch(TypedDict, total=False):
+    a: Tree
+    b: list[Any]
+
+
+KEEP = sentinel("KEEP")
+type Table[T] = dict[str, T]
+type Tree = Branch | None
 
 
 class Pair(NamedTuple):
@@ -85,6 +99,8 @@ def deliver(caplog):
     [
         ({"price": PRICE, "quantity": 3}, dict, Order, "declares it as `Decimal`"),
         ({"4711": PRICE}, dict[str, Any], dict[str, Decimal], "`order: dict[str, Decimal]`"),
+        (frozendict(a=PRICE), dict, dict[str, Decimal], "`order: dict[str, Decimal]`"),
+        ({"a": PRICE}, frozendict, frozendict[str, Decimal], "`order: dict[str, Decimal]`"),
         ({4711: 5}, dict, dict[int, int], "`order: dict[int, int]`"),
         ({7: [date(4711, 1, 1)]}, dict[int, list], dict[int, list[date]], "`order: dict[int, list[date]]`"),
         ({PRICE, Decimal(5)}, set, set[Decimal], "`order: set[Decimal]`"),
@@ -172,6 +188,12 @@ def test_each_parameter_warns_once_and_still_receives_text(caplog):
         ({"price": PRICE, "extra": PRICE}, "Line"),
         ({"netPrice": PRICE}, Payment),
         ({"price": PRICE}, Parsed),
+        ({"a": PRICE}, dict | KEEP),
+        ({"a": PRICE}, Table[Any]),
+        ({"a": PRICE}, Table[Decimal]),
+        ({"a": {"b": [PRICE]}}, "Tree"),
+        ({"fixed": PRICE}, Open),
+        ({"other": PRICE}, Open),
         (Pair(PRICE, 1), Pair),
         (Pair(PRICE, PRICE), Pair),
     ],

@@ -20,7 +20,7 @@ ASGIREF_LOCAL: Final = "asgiref.local"
 """The name of the variable behind each of asgiref's `Local` objects, in which Django keeps its per-thread state."""
 MAX_DEPTH: Final = 20
 """Stops at a value that contains itself."""
-_IMMUTABLE_TYPES: Final = (NoneType, type(...), str, bytes, Number, Enum, PurePath, range, type, FunctionType)
+_IMMUTABLE_TYPES: Final = (NoneType, type(...), str, bytes, Number, Enum, PurePath, range, type, FunctionType, sentinel)
 _IMMUTABLE_MODULES: Final = frozenset({"datetime", "ipaddress", "re", "uuid", "zoneinfo"})
 """Named instead of imported, which would slow the start of every isolated task."""
 
@@ -109,6 +109,8 @@ def is_immutable(value: Any, depth: int = 0) -> bool:
         return True
     if issubclass(kind, tuple | frozenset):
         members = list(value)
+    elif issubclass(kind, frozendict):
+        members = [*value, *value.values()]
     elif hasattr(kind, "__dataclass_params__") and kind.__dataclass_params__.frozen:
         members = [getattr(value, each.name, None) for each in fields(value)]
     else:

@@ -5,8 +5,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib import import_module
-from types import MappingProxyType, SimpleNamespace
-from typing import Any, Final, NamedTuple, get_type_hints
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -23,11 +23,17 @@ from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
 from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm
 from fencepost.worker.protocol.unset_fields import Tree, with_all_fields
-from fencepost.worker.run_parameter import task_parameters, unwrap_function
+from fencepost.worker.run_parameter import (
+    function_namespace,
+    require_parameter_imports,
+    task_parameters,
+    unwrap_function,
+)
 from fencepost.worker.task import Function, Run, behind_async_to_sync
+from fencepost.worker.task_annotations import Namespace, evaluate
 from fencepost.worker.task_logger import task_logger
 from fencepost.worker.task_policy import policy_of
-from fencepost.worker.unpatched_dates import DATE_CLASSES, real_date_classes, unpatched
+from fencepost.worker.unpatched_dates import real_date_classes
 
 MAX_NESTED_BYTES: Final = 128 * 1024
 """The total size of the nested types that a worker describes to the owner. Every poll carries them."""
@@ -127,7 +133,7 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
     """Return the signature of each task.
 
     Raises:
-        Unfit: a task requires a parameter that a schedule cannot supply.
+        Unfit: a task requires a parameter that a schedule cannot supply, or whose type cannot be imported.
     """
     by_name = {}
     bytes_left = MAX_NESTED_BYTES
@@ -159,7 +165,7 @@ def _build_signature(name: str, function: Function) -> Signature:
         parameters = task_parameters(name, declared)
     except TypeError as error:
         raise Unfit(str(error)) from error
-    namespace = getattr(undecorated, "__globals__", {})
+    namespace = function_namespace(declared)
     inspected = [_inspect_parameter(name, each, declared, namespace) for each in parameters.arguments]
     described = tuple(each.form for each in inspected)
     form = _build_form(name, tuple(map(within_limits, described)))
@@ -185,7 +191,7 @@ def _build_signature(name: str, function: Function) -> Signature:
 
 
 def _inspect_parameter(
-    task: str, parameter: inspect.Parameter, function: Function, namespace: dict[str, Any]
+    task: str, parameter: inspect.Parameter, function: Function, namespace: Namespace
 ) -> _InspectedParameter:
     """Describe a parameter and build its decoder; raise `Unfit` if it needs a value that JSON cannot supply."""
     annotation = _evaluate_annotation(task, parameter, namespace)
@@ -219,16 +225,13 @@ def _build_form(task: str, parameters: tuple[Parameter, ...]) -> TaskForm:
         raise Unfit(f"task {task}: too many parameters, or a name or choice is too long: {error}") from error
 
 
-def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:
-    """Evaluate one annotation; return Any if it is absent or, with a logged warning, cannot be evaluated."""
+def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: Namespace) -> object:
+    """Evaluate one annotation; return Any if it is absent or, with a logged warning, only for type checkers."""
     if parameter.annotation is parameter.empty:
         return Any
-    # `get_type_hints` of the whole function would fail for all parameters if one annotation cannot be evaluated.
-    holder = SimpleNamespace(__annotations__={"value": parameter.annotation})
-    # In an application's tests, freezegun may have replaced the module's date classes.
-    dates = {name: unpatched(namespace[name]) for name in DATE_CLASSES if name in namespace}
+    require_parameter_imports(task, parameter, namespace)
     try:
-        return unpatched(get_type_hints(holder, namespace, dates, include_extras=True)["value"])
+        return evaluate(parameter.annotation, namespace)
     except Exception as error:  # noqa: BLE001 - an annotation is an arbitrary expression
         task_logger().warning(
             "task %s: cannot evaluate the type of %s (%s); it is passed as plain JSON", task, parameter.name, error

@@ -1,18 +1,20 @@
 """Reads a task's annotations without running the application's code.
 
 `typing.get_type_hints` would evaluate expressions, and building a converter would call schema hooks. Here, an annotation
-in a string is parsed and its names are looked up. Whatever that cannot explain is `UNKNOWN`.
+in a string is parsed and its names are looked up. Whatever that cannot explain is `UNKNOWN`. Only `type` aliases are
+evaluated, as an assignment would be at import.
 """
 
 import ast
 import builtins
 import dis
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from functools import lru_cache
-from inspect import get_annotations, getattr_static
-from types import FunctionType, MethodType, NoneType, UnionType
+from inspect import getattr_static
+from types import FunctionType, MethodType, NoneType
 from typing import (
     Annotated,
     Any,
@@ -20,9 +22,12 @@ from typing import (
     ForwardRef,
     Literal,
     NamedTuple,
+    NoExtraItems,
     NotRequired,
     Optional,
+    ReadOnly,
     Required,
+    TypeAliasType,
     Union,
     get_args,
     get_origin,
@@ -30,8 +35,10 @@ from typing import (
 
 import msgspec
 
+from fencepost.worker.task_annotations import namespace_of, normalize
+
 # ruff: noqa: ANN401 - an annotation can be anything
-_UNIONS: Final = (Union, UnionType, Optional)
+_UNIONS: Final = (Union, Optional)
 _NEVER_TEXT: Final = (None, NoneType, bool, int, float)
 """Members of a union that cannot take a string, array or object from another member."""
 _MODEL_HOOKS: Final = (
@@ -77,9 +84,26 @@ def _parameter_types(function: FunctionType) -> dict[str, DeclaredType]:
     deferred = function.__annotate__  # reading the annotations runs this
     if deferred is not None and any(each.opname.startswith("CALL") for each in dis.get_instructions(deferred)):
         return {}
+    annotations = get_annotations(function, format=Format.FORWARDREF)
     code = function.__code__
     names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
-    return {name: _read(function.__annotations__.get(name, Any), function.__globals__) for name in names}
+    return {name: _read(annotations.get(name, Any), function.__globals__) for name in names}
+
+
+def expand_alias(declared: DeclaredType) -> DeclaredType:
+    """Return the value of a `type` alias, and any other type as it is. It is read on demand, since it may be recursive."""
+    if not _is_alias(declared.origin):
+        return declared
+    return UNKNOWN if declared.arguments else _alias_value(declared.origin)
+
+
+@lru_cache(maxsize=1_024)
+def _alias_value(alias: object) -> DeclaredType:
+    return _read(normalize(alias), {})
+
+
+def _is_alias(annotation: object) -> bool:
+    return type(get_origin(annotation) or annotation) is TypeAliasType
 
 
 @lru_cache(maxsize=1_024)
@@ -95,6 +119,12 @@ def record_fields(kind: Any) -> Sequence[RecordField]:
     return [RecordField(name, key, types.get(name, UNKNOWN)) for name, key in keys.items()]
 
 
+def extra_type(kind: type) -> DeclaredType:
+    """Return the type that a `TypedDict` declares for its other keys."""
+    extra = vars(kind).get("__extra_items__", NoExtraItems)
+    return UNKNOWN if extra is NoExtraItems else _read(extra, namespace_of(kind))
+
+
 def is_root_model(kind: type) -> bool:
     """Return whether a class is a pydantic model whose JSON is that of its only field."""
     return getattr_static(kind, "__pydantic_root_model__", None) is True
@@ -104,7 +134,7 @@ def _field_names(kind: Any) -> Sequence[str]:
     if _defines(kind, "__dataclass_fields__"):
         return [each.name for each in fields(kind)]
     if _defines(kind, "__required_keys__"):
-        return list(kind.__annotations__)
+        return list(get_annotations(kind, format=Format.FORWARDREF))
     if issubclass(kind, tuple):
         return tuple(getattr_static(kind, "_fields", ()))
     return [each.name for each in getattr_static(kind, "__attrs_attrs__", ())]
@@ -113,8 +143,8 @@ def _field_names(kind: Any) -> Sequence[str]:
 def _field_types(kind: type) -> dict[str, DeclaredType]:
     types: dict[str, DeclaredType] = {}
     for base in reversed(kind.__mro__):
-        namespace = getattr(sys.modules.get(base.__module__), "__dict__", {})
-        types |= {name: _read(each, namespace) for name, each in get_annotations(base).items()}
+        annotations = get_annotations(base, format=Format.FORWARDREF)
+        types |= {name: _read(each, namespace_of(base)) for name, each in annotations.items()}
     return types
 
 
@@ -153,7 +183,7 @@ def _read(annotation: Any, namespace: Mapping[str, object]) -> DeclaredType:
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         return _read(arguments[0], namespace) if all(map(_is_constraint, arguments[1:])) else UNKNOWN
-    if origin is None:
+    if origin is None or _is_alias(annotation):
         return ANY if annotation is object else DeclaredType(annotation)
     if origin is Literal:  # its strings are not annotations
         return UNKNOWN
@@ -187,9 +217,11 @@ def _look_up(node: ast.expr, namespace: Mapping[str, object]) -> object:
 
 
 def _subscript(origin: object, arguments: Sequence[DeclaredType]) -> DeclaredType:
-    if origin is Required or origin is NotRequired:
+    if origin is Required or origin is NotRequired or origin is ReadOnly:
         return arguments[0]
     if origin not in _UNIONS:
         return DeclaredType(origin, tuple(arguments))
-    members = [each for each in arguments if each.origin not in _NEVER_TEXT] or arguments[:1]
+    members = [
+        each for each in arguments if each.origin not in _NEVER_TEXT and type(each.origin) is not sentinel
+    ] or arguments[:1]
     return members[0] if len(members) == 1 else UNKNOWN

@@ -31,7 +31,9 @@ from fencepost.client.application.encoding.values import (
     without_unset,
     would_change,
 )
+from fencepost.worker.errors import AnnotationImportError
 from fencepost.worker.task import Function, registered
+from fencepost.worker.task_annotations import require_imports
 lazy from fencepost.worker.engine.python_tasks.decoders import Decoder, build_decoder
 lazy from fencepost.worker.engine.python_tasks.signature import signatures
 
@@ -62,6 +64,7 @@ def encode_arguments(task: str, args: Mapping[str, object]) -> dict[str, object]
     Raises:
         TypeError: an argument would not arrive equal.
         ValueError: an argument contains itself.
+        ImportError: the encoding depends on a type that needs a lazy import, which fails.
     """
     try:
         return {name: _encode_argument(task, name, value) for name, value in args.items()}
@@ -349,9 +352,12 @@ def _parts(value: Any, stop_at: Callable[[object], object] = lambda _: False) ->
 
 def _parameter_decoder(function: Function | None, name: str) -> Decoder | None:
     """Return the decoder of a task's parameter; None if this process does not know one."""
-    with suppress(Exception):  # an unhashable callable, or a task that no worker would start with
+    try:
         return None if function is None else _decoders(function).get(name)
-    return None
+    except AnnotationImportError:  # a worker may be able to import it, and would expect another encoding
+        raise
+    except Exception:  # noqa: BLE001 - an unhashable callable, or a task that no worker would start with
+        return None
 
 
 @lru_cache(maxsize=1_024)
@@ -368,6 +374,7 @@ def _instance_decoder(value: object) -> Decoder | None:
 @lru_cache(maxsize=1_024)
 def _class_decoder(kind: type) -> Decoder | None:
     """Return the decoder of a class that only pydantic can read; None for any other."""
+    require_imports(f"a field of {kind.__name__}", kind, {})
     with suppress(Exception):  # no parameter can have this type, so a task reads the value as plain JSON
         decoder = build_decoder(kind)
         return decoder if decoder.is_pydantic else None

@@ -33,6 +33,8 @@ from fencepost.client.application.encoding.declared_types import (
     UNKNOWN,
     DeclaredType,
     RecordField,
+    expand_alias,
+    extra_type,
     is_root_model,
     parameter_type,
     record_fields,
@@ -47,7 +49,8 @@ _JSON_SCALARS: Final[tuple[type, ...]] = (str, int, float, NoneType)
 _SETS: Final = (set, frozenset)
 _ARRAYS: Final[tuple[Any, ...]] = (list, tuple, *_SETS)
 _ARRAY_ANNOTATIONS: Final = (Any, *_ARRAYS, Collection, Sequence, MutableSequence, AbstractSet, MutableSet)
-_MAPPING_ANNOTATIONS: Final = (Any, dict, Mapping, MutableMapping)
+_DICTIONARIES: Final[tuple[Any, ...]] = (dict, frozendict)
+_MAPPING_ANNOTATIONS: Final = (Any, *_DICTIONARIES, Mapping, MutableMapping)
 _TEXT_ANNOTATIONS: Final = (Any, str)
 _TEXT_CLASSES: Final[tuple[type, ...]] = (
     Decimal,
@@ -98,6 +101,7 @@ def warn_if_text(task: str, parameter: str, value: object) -> None:
 def _lost_types(value: Any, declared: DeclaredType) -> Iterator[_LostType]:
     if _is_a(value, _JSON_SCALARS) or declared == UNKNOWN:
         return
+    declared = expand_alias(declared)
     fields = _fields_of(declared)
     if fields and is_root_model(declared.origin):
         yield from _lost_types(value, fields[0].declared)
@@ -107,7 +111,7 @@ def _lost_types(value: Any, declared: DeclaredType) -> Iterator[_LostType]:
     elif _is_a(value, _ARRAYS):
         for member, member_type in zip(_members(value), _member_types(declared), strict=False):
             yield from _lost_types(member, member_type)
-    elif not _is_a(value, dict) and is_root_model(type(value)):
+    elif not _is_a(value, _DICTIONARIES) and is_root_model(type(value)):
         for _, root in _items(value):
             yield from _lost_types(root, declared)
     else:
@@ -119,14 +123,15 @@ def _lost_in_object(value: object, declared: DeclaredType) -> Iterator[_LostType
     if declared.origin in _MAPPING_ANNOTATIONS:
         key_type, member_type = declared.arguments or (ANY, ANY)
         for key, member in _items(value):
-            if not _is_a(key, str) and key_type.origin in _TEXT_ANNOTATIONS:
+            if not _is_a(key, str) and expand_alias(key_type).origin in _TEXT_ANNOTATIONS:
                 yield _LostType(_type_of(key), is_key=True)
             yield from _lost_types(member, member_type)
         return
     field_types = {each.key: each.declared for each in _fields_of(declared)}
+    other_type = extra_type(declared.origin) if _is_a(declared.origin, type) else UNKNOWN
     for key, member in _items(value):
         if type(key) is str:
-            yield from _lost_types(member, field_types.get(key, UNKNOWN))
+            yield from _lost_types(member, field_types.get(key, other_type))
 
 
 def _fields_of(declared: DeclaredType) -> Sequence[RecordField]:
@@ -161,8 +166,9 @@ def _members(array: object) -> list[object]:
 
 def _items(value: Any) -> list[tuple[object, object]]:
     """Return the items of a dictionary or the fields of a record; none for anything else."""
-    if _is_a(value, dict):
-        return list(dict.items(value))
+    for base in _DICTIONARIES:
+        if _is_a(value, base):
+            return list(base.items(value))
     kind: type = type(value)
     return [(each.key, _stored_attribute(value, each.name)) for each in record_fields(kind)]
 
@@ -200,8 +206,9 @@ def _can_be_declared(kind: type) -> bool:
 
 def _annotation(value: Any) -> str | None:
     """Return the annotation of a value; None if it has a record, or a collection of several types."""
-    if _is_a(value, dict):
-        keys, members = _common_annotation(dict.keys(value)), _common_annotation(dict.values(value))
+    if _is_a(value, _DICTIONARIES):
+        items = _items(value)
+        keys, members = _common_annotation([key for key, _ in items]), _common_annotation([each for _, each in items])
         return f"dict[{keys}, {members}]" if keys and members else None
     if _is_a(value, _ARRAYS):
         container = "set" if _is_a(value, _SETS) else "list"

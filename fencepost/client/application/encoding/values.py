@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
+from fencepost.worker.task_annotations import field_defaults
 from fencepost.worker.unpatched_dates import DATE_CLASSES
 
 _SPELLED_MANY_WAYS: Final[tuple[type[Any], ...]] = (Decimal, DATE_CLASSES["datetime"], time)
@@ -127,13 +128,43 @@ def _flatten_container(value: object, inner: Callable[[object], object]) -> obje
     if isinstance(value, list | tuple | set | frozenset):
         return _flatten_set(value, inner) if isinstance(value, set | frozenset) else list(map(inner, value))
     if is_dataclass(value) and not isinstance(value, type):
-        named = ((each.name, getattr(value, each.name, msgspec.UNSET)) for each in fields(value))
+        named = ((each.name, _field_value(value, each.name)) for each in fields(value))
         return {Key(name, name): inner(each) for name, each in named if each is not msgspec.UNSET}
+    with suppress(TypeError):
+        return _flatten_with_msgspec(value)
+    return _flatten_with_msgspec(_omit_sentinels(value))
+
+
+def _flatten_with_msgspec(value: object) -> object:
     return _with_keys(
         msgspec.to_builtins(
             value, str_keys=True, order="deterministic", builtin_types=_SPELLED_MANY_WAYS, enc_hook=_encode_other
         )
     )
+
+
+def _field_value(record: object, name: str) -> object:
+    """Return a field's value, or `UNSET` for a sentinel that the task restores as the field's default."""
+    value = getattr(record, name, msgspec.UNSET)
+    is_default_sentinel = isinstance(value, sentinel) and value is field_defaults(type(record)).get(name)
+    return msgspec.UNSET if is_default_sentinel else value
+
+
+def _omit_sentinels(value: Any) -> object:  # noqa: ANN401 - an argument can be anything
+    """Apply `_field_value` to the records in a value that msgspec flattens. It omits the fields that are `UNSET`."""
+    if isinstance(value, dict | frozendict):
+        return {key: _omit_sentinels(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(_omit_sentinels, value))
+    is_struct = isinstance(value, msgspec.Struct)
+    names = value.__struct_fields__ if is_struct else field_defaults(type(value))
+    if not names:
+        return value
+    # `copy` would call the class's own `__copy__`, which may return the caller's instance.
+    copied = msgspec.Struct.__copy__(value) if is_struct else object.__new__(type(value))  # type: ignore[attr-defined]  # not in its stub
+    for name in names:
+        object.__setattr__(copied, name, _omit_sentinels(_field_value(value, name)))
+    return copied
 
 
 def _with_keys(plain: object) -> object:
@@ -196,7 +227,7 @@ def comparable(value: Any) -> object:  # noqa: ANN401 - pydantic is optional
         return type(value), comparable(dict(value))
     if is_dataclass(value):
         return type(value), [comparable(getattr(value, each.name)) for each in fields(value)]
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return {key: comparable(each) for key, each in value.items()}
     if isinstance(value, list | tuple):
         return list(map(comparable, value))
@@ -241,6 +272,8 @@ def _encode_other(value: object) -> object:
         return str(value)
     if isinstance(value, ZoneInfo) and value.key is not None:
         return value.key
+    if isinstance(value, sentinel):
+        raise TypeError(f"the sentinel {value!r} cannot be sent; make it the default of its parameter or field")
     if type(value).__module__ in {"pydantic.networks", "pydantic_core._pydantic_core", "ipaddress"}:
         return str(value)
     raise TypeError(

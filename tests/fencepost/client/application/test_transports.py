@@ -202,6 +202,7 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     }
     tasks = {"worker", "worker.task", "worker.task_policy", "worker.run_parameter", "worker.unpatched_dates"}
     tasks |= {"worker.task_registrations", "worker.task_warnings", "worker.task_logger", "worker.withheld_secrets"}
+    tasks |= {"worker.errors", "worker.task_annotations"}
     assert others == {
         "error_digest",
         "errors",

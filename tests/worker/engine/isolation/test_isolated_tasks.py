@@ -396,3 +396,17 @@ async def test_a_return_after_a_platform_killed_the_tasks_subprocess_is_interrup
     pid, _ = await started(folder)
     os.killpg(os.getpgid(pid), signal.SIGTERM)
     assert (await work.observe()).reason == "interrupted"
+
+
+async def test_newer_annotations_restore_their_types(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(Path(commands.__file__).parent)
+    import_module("annotated_app")
+    try:
+        records = {
+            "patch": {"price": "10.5"},
+            "totals": {"day": "2026-12-01", "eu": "10.5"},
+            "order": {"price": "10.5"},
+        }
+        assert (await run(tmp_path, "all", prices=[["10.5"]], where="a/b", **records)).succeeded
+    finally:
+        del sys.modules["annotated_app"]

@@ -70,7 +70,7 @@ def warnings_after(prepare, caplog):
     return [each.getMessage() for each in caplog.records if each.name == "fencepost.tasks"]
 
 
-@pytest.mark.parametrize("value", [["hunter2"], (1, {}), Frozen([]), threading.Event()])
+@pytest.mark.parametrize("value", [["hunter2"], (1, {}), frozendict(a=[]), Frozen([]), threading.Event()])
 def test_a_shared_mutable_object_is_named_once(caplog, value):
     (warning,) = warnings_after(lambda: ContextVar("cart").set(value), caplog)
     assert "'cart'" in warning
@@ -166,6 +166,7 @@ async def test_concurrent_attempts_have_their_own_storage_of_an_older_asgiref(tm
 
 def test_immutable_values_cause_no_warning(caplog):
     values = (None, "eu", 1.5, decimal.Decimal(1), UTC, UUID(int=1), Frozen(frozenset("a")), object())
+    values += (frozendict(a=(1, 2)), sentinel("UNKNOWN"))
     assert warnings_after(lambda: ContextVar("region").set(values), caplog) == []
 
 
