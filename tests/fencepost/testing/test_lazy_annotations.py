@@ -65,14 +65,16 @@ FAULTS = {
 @pytest.fixture
 def load(tmp_path, monkeypatch):
     """Return a function that imports a task, beside a library whose module `money` has the given text."""
+    library = tmp_path / "site-packages/ledger_lib"  # discovery would import a module of the application by itself
+    library.mkdir(parents=True)
+    monkeypatch.syspath_prepend(library.parent)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("fencepost.worker.task._tasks", {})
 
     def load(parameters, money=FAULTS["absent"], future="", definitions=""):
-        (tmp_path / "ledger_lib").mkdir()
-        (tmp_path / "ledger_lib/__init__.py").touch()
-        (tmp_path / "ledger_lib/money.py").write_text(money)
+        (library / "__init__.py").touch()
+        (library / "money.py").write_text(money)
         text = APPLICATION.format(parameters=parameters, future=future, definitions=definitions)
         (tmp_path / "charges.py").write_text(text)
         return import_module("charges").charge
@@ -134,7 +136,7 @@ def test_a_submission_by_name_does_not_guess_the_encoding(load):
 def test_validate_fails_as_for_an_eager_import(load, capsys):
     load("order: int, price: Money")
     assert main(["validate", "--tasks", "charges"]) == 2
-    assert "No module named 'absent_dependency'" in capsys.readouterr().err
+    assert "price of task charge cannot be imported: ModuleNotFoundError" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
