@@ -268,7 +268,7 @@ def assert_version_7_features_kept(cluster, release, saved):
     assert attempt["worker_pod"] == {"namespace": "apps", "name": "shop-1", "uid": "uid-1", "container": "worker"}
 
     required = saved_json(release, "required")
-    outstanding = [run["run_id"] for run in required["outstanding"]]
+    outstanding = [run["run_id"] for run in required["outstanding"] if run["schedule"] != "corrected"]  # it was rerun
     is_exact = CLUSTER_VERSIONS[release] < 12  # from then on, the other failures are required by default
 
     def still_outstanding():
