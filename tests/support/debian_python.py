@@ -39,7 +39,8 @@ def interpreter_for(build):
             subprocess.run([DEBIAN_PYTHON, "-m", "venv", "--without-pip", folder], check=True)
             requirements = folder / "requirements.txt"
             requirements.write_text(_runtime_requirements())
-            options = ["--quiet", "--no-deps", "--require-hashes", "--requirement", requirements]
+            # Otherwise pip would take the packages on the tests' PYTHONPATH for installed.
+            options = ["--ignore-installed", "--quiet", "--no-deps", "--require-hashes", "--requirement", requirements]
             subprocess.run([sys.executable, "-m", "pip", "--python", python, "install", *options], check=True)
             ready.touch()
         subprocess.run([python, "-m", "compileall", "-q", build], check=True)
