@@ -10,6 +10,7 @@ import fencepost
 from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply.schedules import pause
+from fencepost.runner.management.deployment import review
 from fencepost.runner.management.deployment.checks import stakes
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.pairs import (
@@ -119,9 +120,11 @@ TAKES_EFFECT_AFTER = {
 }
 CHANGES_NOTHING = {"submit again", "reuse a name"}
 
-VERSION_4_DEFECTS = {
+VERSION_4_COPIES = {
     ("unknown after a crash", "rename"): "rule 2: launched despite an Unknown hold",
     ("running", "rename", "trigger"): "rule 2: launched despite the overlap policy",
+}
+VERSION_4_DEFECTS = {
     ("attested, but complete", "rerun", "freeze"): "rule 1: repeated a reported success without its override",
     ("failed, clock behind", "clock rewind", "rerun all"): "rule 3: a run holds its slot until a rewound time",
     ("running, with a dependant, rewound",): "rule 3: a run holds its slot until a rewound time",
@@ -239,6 +242,13 @@ def test_a_resolved_period_gets_no_run(interface):
     result = run(pair_plan("due later today", *steps, interface=interface))
     assert not result.violations, "\n".join(result.transcript)
     assert [each.work for each in result.oracle.launches()] == ["job:order-1"]
+
+
+@pytest.mark.parametrize("case", VERSION_4_COPIES, ids="; ".join)
+def test_oracle_detects_the_copy_that_a_rename_left_under_version_4(case, monkeypatch):
+    monkeypatch.setattr(review, "with_ownership", lambda _request, op: op)
+    plan = pair_plan(*case, idempotent=True)  # the owner refuses a copy of other work
+    assert VERSION_4_COPIES[case] in "\n".join(run_with_old_rules(plan, 4).violations)
 
 
 @pytest.mark.parametrize("case", VERSION_4_DEFECTS, ids="; ".join)
