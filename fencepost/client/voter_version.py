@@ -14,8 +14,8 @@ from fencepost.client.messages import NotSent, Request, Response, Steps
 from fencepost.manual import cite
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION, MIN_VERSION_PARAMETER
 
-_UNCHECKED_PATHS: Final = ("/v1/backup", "/v1/join", "/v1/voters/join")
-"""Downloads and invitations. Any release's backup is valid."""
+_UNCHECKED_PATHS: Final = ("/v1/backup", "/v1/join", "/v1/voters/join", "/v1/voters/invite", "/v1/voters/invitations")
+"""Any release's backup is valid, and the routes of invitations reject `min_version` in every release."""
 _UNKNOWN_NAME: Final = re.compile(
     r"This listener serves no such path"
     r"|The query parameter '\w+' is unknown"
