@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 UPGRADES = (
     "tests/processes/test_upgrade.py::test_rolling_upgrade_from_debians_python_with_the_voters_first",
     "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first",
-    "tests/processes/test_upgrade_from_older_releases.py::test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new[0.10.0-None]",
+    "tests/processes/test_upgrade_from_older_releases.py::test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new[0.11.0-None]",
     "tests/processes/test_upgrade.py::test_rollback_before_the_last_voter",
     "tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster",
     "tests/processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",

@@ -18,8 +18,13 @@ def snapshot(kind):
     return set((fixtures_of(PREVIOUS) / f"surface-{kind}.txt").read_text().splitlines())
 
 
+def without_run_ids(lines):
+    """The status has run IDs as keys, and they differ in each cluster."""
+    return {re.sub(r"\.[0-9a-f]{8}-[0-9a-f-]{27}", ".RUN", line) for line in lines}
+
+
 def missing_lines(kind, current):
-    missing = sorted(snapshot(kind) - current)
+    missing = sorted(without_run_ids(snapshot(kind)) - without_run_ids(current))
     if kind not in {"declared", "observed"}:
         return missing
     # `FIELD=VALUE` is still valid if the field is no longer restricted to a list of values.
