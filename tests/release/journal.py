@@ -1,13 +1,13 @@
 """`pytest --journal=FILE`: records each test's outcome and CPU time, and leaves out those that have already passed."""
 
 import json
-import resource
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+
+from tests.support.cpu_time import cpu_time_s
 
 
 class Entry(NamedTuple):
@@ -25,12 +25,6 @@ def read_journal(path: Path) -> dict[str, Entry]:
             test, *fields = json.loads(line)
             entries[test] = Entry(*fields)
     return entries
-
-
-def cpu_time_s() -> float:
-    """Return the CPU time of this process and its finished children. Unlike wall time, it hardly depends on load."""
-    children = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return time.process_time() + children.ru_utime + children.ru_stime
 
 
 def left_out_reason(marker: str) -> str:

@@ -17,18 +17,24 @@ from datetime import timedelta
 from functools import partial
 from io import StringIO
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 from unittest.mock import patch
 
 from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
 from fencepost.tls.authority import Authority, new_key_and_csr
 from tests.support import port_reservations
+from tests.support.forked import ForkedProcess
 
 ROOT = Path(__file__).parents[2]
 FENCEPOST = [sys.executable, "-m", "fencepost"]
 ENVIRON = {**os.environ, "PYTHONPATH": str(ROOT), "SSL_CERT_FILE": os.devnull}
 """Import from this checkout, and skip the system CA bundle, which is unused and takes a tenth of startup time."""
+PRELOADED = {
+    "runner": ("fencepost.main", "fencepost.commands.runner", "fencepost.process.voter.runner_process"),
+    "worker": ("fencepost.main", "fencepost.commands.worker", "structlog", "fencepost.process.worker.worker_process"),
+}
+"""The modules that each server imports at its start, in that order."""
 HANG_S = 60.0
 """A step that takes this long is assumed to hang."""
 MAX_POLL_INTERVAL_S = 0.2
@@ -92,13 +98,16 @@ def fresh_key() -> str:
 class Cluster:
     """One cluster folder and the processes that run from it."""
 
+    forks = True
+    """Unset it where a process's start, its memory or its entries in /proc are the subject."""
+
     def __init__(
         self, folder: Path, voters: int = 3, workers: int = 1, *, tls: bool = False, init_with: Path | None = None
     ) -> None:
         self.folder = folder
         self.dir = folder / "cluster"
         self.voters = [f"node{i}" for i in range(1, voters + 1)]
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, subprocess.Popen[bytes] | ForkedProcess] = {}
         self._log_offsets: dict[str, int] = {}
         self.program = FENCEPOST
         self.base = free_base_port(voters)
@@ -172,15 +181,19 @@ class Cluster:
             role = {"work": "worker", "cons": "console"}.get(name[:4], "runner")
             with self.log(name).open("ab") as log:
                 self._log_offsets[name] = log.tell()
-                self.processes[name] = subprocess.Popen(
-                    [*self.program, role, "--config", str(self.dir / f"{name}.toml"), *options],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    cwd=self.folder,
-                    env={**ENVIRON, "PYTHONPATH": str(program)},
-                    start_new_session=True,
-                )
+                words = [role, "--config", str(self.dir / f"{name}.toml"), *options]
+                self.processes[name] = self._launch(words, program, log)
+
+    def _launch(self, words: list[str], build: Path, log: BinaryIO) -> subprocess.Popen[bytes] | ForkedProcess:
+        """Fork the process if that skips only its imports, and otherwise start a new interpreter."""
+        where = {"cwd": self.folder, "env": {**ENVIRON, "PYTHONPATH": str(build)}}
+        preloaded = PRELOADED.get(words[0])
+        is_module = self.program[:2] == FENCEPOST[:2]
+        if self.forks and preloaded and is_module and Path(build, "fencepost/process/voter").is_dir():
+            module, *arguments = self.program[2:]
+            return ForkedProcess(module, [*arguments, *words], preloaded=preloaded, log=log, **where)
+        streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
+        return subprocess.Popen([*self.program, *words], start_new_session=True, **streams, **where)
 
     def start_voters(self) -> None:
         """Start all voters and wait until they are ready and connected to each other."""

@@ -2,19 +2,18 @@
 
 import http.client
 import json
-import os
 import signal
 from collections import defaultdict
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
-from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Any
 
+from tests.processes.crash_rows.crash_points import start
 from tests.processes.crash_rows.crash_worker import CONTACT_S, CrashWorker
-from tests.processes.crash_rows.fork_server import start, wait_for_exit
 from tests.processes.crash_rows.links import Links
+from tests.support.forked import ForkedProcess
 from tests.support.processes import HANG_S, Cluster, fresh_key, wait_for
 from tests.support.receiver import write_secret
 from tests.support.remote_engines import TOKEN, RemoteService
@@ -32,8 +31,8 @@ class CrashCluster:
         self.folder = folder
         self.cluster = Cluster(folder, voters=voters, workers=len(names))
         self.admission_urls = [f"http://127.0.0.1:{self.cluster.base + 100 + i}" for i in range(1, voters + 1)]
-        self.children: list[BaseProcess] = []
-        self.voters: dict[str, BaseProcess] = {}
+        self.children: list[ForkedProcess] = []
+        self.voters: dict[str, ForkedProcess] = {}
         self._token = (self.cluster.dir / "credentials" / "operator.token").read_text().strip()
         for node in self.cluster.voters:
             path = self.cluster.dir / f"{node}.toml"
@@ -81,17 +80,15 @@ class CrashCluster:
         for name in names:
             self.voters[name].kill()
         for name in names:
-            wait_for_exit(self.voters[name], HANG_S)
+            self.voters[name].wait(HANG_S)
 
     def signal(self, number: signal.Signals, *names: str) -> None:
         for name in names:
-            pid = self.voters[name].pid
-            assert pid is not None
-            os.kill(pid, number)
+            self.voters[name].send_signal(number)
 
     def wait_for_exit(self, name: str) -> int | None:
         """Wait for a voter to exit; return its exit code, or None on timeout."""
-        return wait_for_exit(self.voters[name], HANG_S)
+        return self.voters[name].wait(HANG_S)
 
     def others(self, name: str) -> list[str]:
         return [each for each in self.cluster.voters if each != name]
@@ -250,7 +247,7 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
             worker.release_jobs()
         for child in self.children:
             child.kill()
-            wait_for_exit(child, HANG_S)
+            child.wait(HANG_S)
         for worker in self.workers.values():
             worker.proxy.close()
         for service in self.services.values():

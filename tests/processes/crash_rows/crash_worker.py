@@ -5,15 +5,16 @@ import shutil
 import signal
 import sqlite3
 from collections.abc import Callable
-from contextlib import closing
-from multiprocessing.process import BaseProcess
+from contextlib import closing, suppress
 from pathlib import Path
+from subprocess import TimeoutExpired
 from threading import Lock
 from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine.linux import host
 from tests.processes.crash_rows.admission_proxy import AdmissionProxy
-from tests.processes.crash_rows.fork_server import start, wait_for_exit
+from tests.processes.crash_rows.crash_points import start
+from tests.support.forked import ForkedProcess
 from tests.support.processes import HANG_S, wait_for
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ class CrashWorker:
         self.name = name
         self.worker_name = f"worker{number}"
         self.proxy = AdmissionProxy(harness.admission_urls)
-        self.process: BaseProcess | None = None
+        self.process: ForkedProcess | None = None
         self._harness = harness
         self.data = harness.cluster.dir / "data" / self.worker_name
         self._effects = harness.folder / f"{name}.effects"
@@ -70,7 +71,7 @@ class CrashWorker:
         """Start a process with the same name and credential, and a ledger of its own."""
         self._spawn(self._write_config("twin", self.data.with_name(f"{self.worker_name}.twin")))
 
-    def _spawn(self, config: Path, hook: str | None = None, *options: str) -> BaseProcess:
+    def _spawn(self, config: Path, hook: str | None = None, *options: str) -> ForkedProcess:
         """Start a worker process and register it for cleanup."""
         process = start("worker", config, self.log, hook, self.mark, *options)
         self._harness.children.append(process)
@@ -85,18 +86,19 @@ class CrashWorker:
 
     def signal(self, number: signal.Signals) -> None:
         assert self.process is not None
-        assert self.process.pid is not None
-        os.kill(self.process.pid, number)
+        self.process.send_signal(number)
 
     def kill(self) -> None:
         if self.process is not None:
             self.process.kill()
-            wait_for_exit(self.process, HANG_S)
+            self.process.wait(HANG_S)
 
     def wait_for_exit(self, within_s: float = HANG_S) -> int | None:
         """Wait for the worker to exit; return its exit code, or None on timeout."""
         assert self.process is not None
-        return wait_for_exit(self.process, within_s)
+        with suppress(TimeoutExpired):
+            self.process.wait(within_s)
+        return self.process.returncode
 
     @property
     def log(self) -> Path:

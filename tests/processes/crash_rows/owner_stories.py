@@ -4,6 +4,7 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from subprocess import TimeoutExpired
 
 from tests.processes.crash_rows.admission_proxy import Gate, grants
 from tests.processes.crash_rows.crash_cluster import CrashCluster
@@ -196,10 +197,10 @@ def last_owner_gets_sigterm(harness: CrashCluster, worker: CrashWorker) -> None:
 
 def last_owner_gets_sigterm_twice(harness: CrashCluster, worker: CrashWorker) -> None:
     run_id = worker.start_with_job()
-    while harness.voters["node1"].is_alive():
-        with suppress(ProcessLookupError):  # it may have just exited
-            harness.signal(signal.SIGTERM, "node1")
-        harness.voters["node1"].join(0.1)
+    while harness.voters["node1"].poll() is None:
+        harness.signal(signal.SIGTERM, "node1")
+        with suppress(TimeoutExpired):
+            harness.voters["node1"].wait(0.1)
     assert harness.wait_for_exit("node1") == 1, "the first signal alone would have waited for the work"
     harness.start("node1")
     ends_once(worker, run_id)

@@ -2,7 +2,6 @@
 
 import os
 import signal
-from contextlib import suppress
 
 from tests.processes.crash_rows.admission_proxy import claims, finishes, grants
 from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, count_events
@@ -304,8 +303,7 @@ def cut_off_while_its_work_ends(worker: CrashWorker) -> None:
 def gets_ctrl_c_twice(worker: CrashWorker) -> None:
     run_id = worker.start_with_job()
     while worker.wait_for_exit(0.1) is None:
-        with suppress(ProcessLookupError):  # it may have just exited
-            worker.signal(signal.SIGINT)
+        worker.signal(signal.SIGINT)
     assert worker.wait_for_exit() == 1, "work was running: the first signal alone would have waited for it"
     _taken_up(worker, run_id)
 

@@ -1,18 +1,12 @@
-"""Starts voters and workers from a preloaded fork server, which takes 20 ms each instead of 700.
+"""Starts voters, and workers that can be halted between two durable steps and killed there.
 
-A worker can be halted between two durable steps and killed there. The product has no such hooks: this module patches
-the ledger and engines before startup.
+The product has no such hooks: this module patches the ledger and engines before startup.
 """
 
 import ctypes
-import multiprocessing
-import os
 import signal
 import sys
-import threading
 from collections.abc import Callable
-from multiprocessing.connection import wait
-from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Any
 
@@ -23,49 +17,30 @@ from fencepost.worker.engine.http.webhook import Delivery
 from fencepost.worker.engine.linux import host
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.outcome import Outcome
+from tests.support.forked import ForkedProcess
+from tests.support.processes import ENVIRON, PRELOADED
 
 _NEW_MOUNTS, _PRIVATE, _BIND = 0x20000, 0x44000, 0x1000  # CLONE_NEWNS, MS_REC | MS_PRIVATE, MS_BIND
-_forks = multiprocessing.get_context("forkserver")
-_one_at_a_time = threading.Lock()
+_PRELOADED = (*PRELOADED["worker"], *PRELOADED["runner"], "tests.support.processes")
 
 
 def start(
     role: str, config: Path, log: Path, hook: str | None = None, mark: Path | None = None, *options: str
-) -> BaseProcess:
+) -> ForkedProcess:
     """Start `fencepost ROLE --config CONFIG`. `hook` names a hook in `HOOKS`, which creates `mark` on halting."""
-    with _one_at_a_time:
-        _forks.set_forkserver_preload(
-            [__name__, "fencepost.process.worker.worker_process", "fencepost.process.voter.runner_process"]
-        )
-        process = _forks.Process(target=_run, args=(role, config, log, hook, mark, *options))
-        process.start()
-    return process
+    arguments = [hook or "", mark or "", role, "--config", config, *options]
+    with log.open("ab") as file:
+        return ForkedProcess(__name__, arguments, preloaded=_PRELOADED, log=file, cwd=log.parent, env=ENVIRON)
 
 
-def wait_for_exit(process: BaseProcess, within_s: float) -> int | None:
-    """Wait for a process to exit and return its exit code, or None on timeout.
-
-    Starting a process polls all the others. The lock prevents two threads from reading the same exit code, which
-    would give one of them 255.
-    """
-    if not wait([process.sentinel], within_s):
-        return None
-    with _one_at_a_time:
-        return process.exitcode
-
-
-def _run(role: str, config: Path, log: Path, hook: str | None, mark: Path | None, *options: str) -> None:
-    """In the child: start a session, redirect output to `log`, install the hook and run `fencepost` until exit."""
-    os.setsid()
-    out = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-    for stream in (1, 2):
-        os.dup2(out, stream)
+def _run(hook: str, mark: str, *words: str) -> int:
+    """Install the hook, and run `fencepost`."""
     if host.is_in_host_pid_namespace() and host.machine() is None:
         # A CI container has no network card, and a worker proves a reboot only on a machine that it can identify.
         host.machine = lambda: "a machine without a network card"
-    if hook is not None and mark is not None:
-        HOOKS[hook](mark)
-    sys.exit(main([role, "--config", str(config), *options]))
+    if hook:
+        HOOKS[hook](Path(mark))
+    return main(words)
 
 
 def _halt(mark: Path) -> None:
@@ -144,3 +119,7 @@ HOOKS: dict[str, Callable[[Path], None]] = {
     "rebooted": _rebooted,
     "delegated": _delegated,
 }
+
+
+if __name__ == "__main__":
+    sys.exit(_run(*sys.argv[1:]))
