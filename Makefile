@@ -3,10 +3,10 @@ PYTHON_VERSION := $(shell cat .python-version)
 PYTHON ?= $(or $(shell command -v python$(PYTHON_VERSION)),python3)
 VENV := .venv
 READY := $(VENV)/.ready-$(PYTHON_VERSION)
-# Integration tests often wait for the processes that they start.
-JOBS ?= $(if $(filter test-integration,$@),4,3)
+# The quick tests only compute. Of the others, many wait for the processes that they start.
+JOBS ?= $(if $(filter test,$@),2,$(if $(filter test-integration extended-slow durations,$@),7,3))
 # A release needs these parts. The others look for new faults or nearly repeat the gate, in .github/workflows/search.yml.
-RELEASE_PARTS := host exhaustive exclusive vm
+RELEASE_PARTS := slow host exhaustive exclusive vm
 PARTS := $(RELEASE_PARTS) model mutants storms seeds pairs soak newest
 PART ?= $(PARTS)
 HELM ?= $(or $(wildcard /opt/kubernetes/bin/helm),helm)
@@ -29,7 +29,7 @@ help:
 	@echo "make test-extended      Run the tests outside the gate (PART=one of: $(PARTS); needs .ci/install --extended)"
 	@echo "make release-check      Run the gate and the parts that a release needs; resumes (PART=gate or others runs only those)"
 	@echo "make release-report     Report the stored results of the release check, without running anything"
-	@echo "make durations          Measure the tests, and choose the quick ones again (TEST_JOURNAL=file reuses a gate's journal)"
+	@echo "make durations          Measure the tests, and choose the quick and the slow ones again (TEST_JOURNAL=file reuses a gate's journal)"
 	@echo "make check              Run ruff, mypy, import-linter and pip check"
 	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
@@ -82,7 +82,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-$(addprefix extended-,host exhaustive vm storms seeds model mutants pairs soak): extended-%: $(VENV)/host
+$(addprefix extended-,slow host exhaustive vm storms seeds model mutants pairs soak): extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 extended-exclusive: $(VENV)/host
@@ -100,7 +100,7 @@ extended-newest: $(VENV)/host
 	$(UNPINNED)/bin/python -m pip freeze --path $(UNPINNED)/host > $(UNPINNED)/constraints.txt
 	cat $(UNPINNED)/constraints.txt
 	$(UNPINNED)/bin/python -m pip install --disable-pip-version-check --no-build-isolation --upgrade --upgrade-strategy eager --constraint $(UNPINNED)/constraints.txt --editable '.[kubernetes,mcp]'
-	$(MAKE) --keep-going test test-integration test-with-frameworks VENV=$(UNPINNED)
+	$(MAKE) --keep-going test test-integration extended-slow test-with-frameworks VENV=$(UNPINNED)
 
 # The host tests outside the gate that run tasks under Django, Flask, anyio and other libraries.
 test-with-frameworks: $(VENV)/host
@@ -112,9 +112,9 @@ extended-%:
 # Runs only the tests that the journal lacks. Without TEST_JOURNAL, the journal is new.
 # Do not give TEST_JOURNAL itself a default here: GNU Make 4.3 would then hide it from every sub-make.
 durations: JOURNAL := $(or $(TEST_JOURNAL),build/durations.jsonl)
-durations: $(READY)
+durations: $(VENV)/host
 	@mkdir -p build && rm -f build/durations.jsonl
-	$(TEST_ENV) $(PYTEST) --journal=$(JOURNAL) --dist load --tier quick --tier integration -m "not host and not processes"
+	$(HOST_PYTEST) --journal=$(JOURNAL) --tier quick --tier integration --tier slow
 	$(VENV)/bin/python -m tests.project.durations $(JOURNAL)
 
 # A flag with a variable's value, if that was set on the command line: the environment must not narrow the check.

@@ -13,14 +13,14 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
-from xdist.scheduler import LoadScopeScheduling
 
 import fencepost.commands
 import fencepost.main
 from fencepost.log import use_own_logger
 from tests.support import port_reservations
+from tests.support.scheduling import TwoEndedQueue, in_queue_order
 from tests.support.steady_loop import SteadyLoop
-from tests.support.tiers import EXTENDED, GATE, read_slow_functions, tier_of
+from tests.support.tiers import EXTENDED, GATE, read_durations, tier_of
 
 pytest_plugins = ["tests.release.journal", "tests.support.failures"]
 
@@ -32,8 +32,6 @@ providers.is_local_module_file = lambda _: False
 # Building the parser is most of the cost of a command run in-process.
 fencepost.main.parser = fencepost.commands.parser = cache(fencepost.commands.parser)
 
-SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
-SIMULATIONS = "tests/explore/simulate/"
 CALLER_VARIABLES = (
     *("TEST_JOURNAL", "TEST_WITHOUT", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     "KUBERNETES_SERVICE_HOST",
@@ -89,35 +87,9 @@ def pytest_asyncio_loop_factories(item):
     return {"real": asyncio.SelectorEventLoop} if is_shared else {"steady": SteadyLoop}
 
 
-class DirectoryGroups(LoadScopeScheduling):
-    """Keeps each of `SINGLE_PROCESS` in one process. xdist 3.8 ignores `xdist_group` marks under pytest 9.2."""
-
-    def _split_scope(self, nodeid):
-        return next(filter(nodeid.startswith, SINGLE_PROCESS), nodeid)
-
-
-class IntegrationGroups(DirectoryGroups):
-    """Also groups the tests of a file that shares a fixture, and the simulations.
-
-    Groups start first, so the simulations use the CPU while tests in the other processes wait for real clusters.
-    """
-
-    def _split_scope(self, nodeid):
-        path = nodeid.partition("::")[0]
-        if path.startswith(SIMULATIONS):
-            return SIMULATIONS
-        return super()._split_scope(path if has_module_fixture(self.config.rootpath / path) else nodeid)
-
-
-@cache
-def has_module_fixture(path) -> bool:
-    return b'scope="module"' in path.read_bytes()
-
-
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    scheduler = IntegrationGroups if config.getoption("tier") == ["integration"] else DirectoryGroups
-    return scheduler(config, log) if config.getvalue("dist") == "loadgroup" else None
+    return TwoEndedQueue(config, log) if config.getvalue("dist") == "loadgroup" else None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -132,20 +104,20 @@ def pytest_make_collect_report(collector):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select tests by tier, and start those with real processes first so that they do not run alone at the end.
+    """Select tests by tier, and order them for the scheduler.
 
-    Without `--tier` or `-m`, the tests that need only Python and belong to the gate are selected.
+    Without `--tier` or `-m`, the tests that need only Python and are neither random nor exhaustive are selected.
     """
     tiers, has_expression = config.getoption("tier"), "-m" in config.invocation_params.args
-    slow_functions = read_slow_functions()
+    durations = read_durations()
     selected, deselected = [], []
     for item in items:
         markers = {marker.name for marker in item.iter_markers()}
-        tier = tier_of(item.nodeid, markers, slow_functions)
-        is_selected = tier in tiers if tiers else has_expression or (tier in GATE and "host" not in markers)
+        tier = tier_of(item.nodeid, markers, durations)
+        is_selected = tier in tiers if tiers else has_expression or (tier in (*GATE, "slow") and "host" not in markers)
         (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
-    items[:] = sorted(selected, key=lambda item: item.get_closest_marker("processes") is None)
+    items[:] = in_queue_order(selected, durations)
 
 
 def pytest_collection() -> None:

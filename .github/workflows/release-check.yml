@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [gate, host, exhaustive, exclusive, vm]
+        part: [gate, slow, host, exhaustive, exclusive, vm]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The tests need root on Debian 12, and create namespaces and mounts.

@@ -9,35 +9,37 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.durations import find_slow_functions, write_table
-from tests.release.journal import Entry
-from tests.support.releases import CLUSTER_VERSIONS
-from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, read_slow_functions, tier_of
+from tests.project.durations import assign_tiers, write_table
+from tests.release.journal import Entry, read_journal
+from tests.support.gate import KEPT
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS
+from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, Duration, file_of, read_durations, tier_of
 
 ROOT = Path(__file__).parents[2]
-UPGRADES = (
-    "tests/processes/test_upgrade.py::test_rolling_upgrade_from_debians_python_with_the_voters_first",
-    "tests/processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first",
-    "tests/processes/test_upgrade_from_older_releases.py::test_a_rolling_upgrade_can_be_undone_until_a_majority_is_new[0.11.0-None]",
-    "tests/processes/test_upgrade.py::test_rollback_before_the_last_voter",
-    "tests/processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster",
-    "tests/processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",
-)
+PROMISE = "tests/processes/test_crash_rows.py::test_a"
 DATA = (
     "test_a_cluster_continues_from_the_data_folders",
     "test_two_voters_continue_without_the_third",
     "test_a_cluster_is_restored_from_the_backup",
 )
-PROMISES = (
-    *UPGRADES,
-    "tests/upgrades/test_replay.py::test_scenarios_replay_as_the_previous_release_runs_them",
-    *(f"tests/upgrades/test_release_data.py::{test}[{release}]" for test in DATA for release in CLUSTER_VERSIONS),
-    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.12.0-killed-two voters]",
-    "tests/upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[0.12.0-held-two voters]",
-    "tests/upgrades/test_busy_clusters.py::test_a_cluster_of_the_real_build_continues[0.1.0-kill-two voters]",
-    "tests/processes/recovery/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
+CASES = (
+    "processes/test_upgrade.py::test_rolling_upgrade_from_debians_python_with_the_voters_first",
+    "processes/test_upgrade.py::test_rolling_upgrade_with_the_worker_first",
+    "processes/test_upgrade.py::test_rollback_before_the_last_voter",
+    "processes/test_upgrade.py::test_the_old_cli_works_against_a_new_cluster",
+    *(f"upgrades/test_release_data.py::{test}[{release}]" for test in DATA for release in CLUSTER_VERSIONS),
+    f"upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[{PREVIOUS}-killed-two voters]",
+    f"upgrades/test_busy_clusters.py::test_a_stored_cluster_continues[{PREVIOUS}-held-two voters]",
+    "upgrades/test_busy_clusters.py::test_a_cluster_of_the_real_build_continues[0.1.0-kill-two voters]",
+    "processes/recovery/test_restore.py::test_workers_continue_after_a_restore_and_nothing_is_launched_twice",
+    "processes/test_crash_rows.py::test_each_worker_crash_has_its_documented_outcome",
+    "processes/test_crash_rows.py::test_each_owner_change_has_its_documented_outcome",
+    *(
+        f"explore/simulate/test_product.py::test_saved_plans_violate_nothing[{plan.stem}]"
+        for plan in (ROOT / "tests/explore/simulate/regressions").glob("*.json")
+    ),
 )
-"""The tests of what users rely on in an upgrade or a disaster. They stay in the gate, however long they take."""
+"""Cases of `PROMISES` that a marker could take out of the gate, while others of their file stay."""
 
 
 def tiers_run_by(*words):
@@ -55,19 +57,23 @@ def test_the_gate_and_the_extended_parts_run_each_tier_once():
 
 
 def test_the_gate_tests_the_promises():
-    files = sorted({test.partition("::")[0] for test in PROMISES})
-    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", *(f"--tier={tier}" for tier in GATE), *files]
+    required = [*KEPT, *(f"tests/{case}" for case in CASES)]
+    paths = sorted({file_of(test) for test in required})
+    command = [sys.executable, "-m", "pytest", "-q", "--collect-only", *(f"--tier={tier}" for tier in GATE), *paths]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert set(PROMISES) - set(done.stdout.splitlines()) == set()
+    assert [test for test in required if f"\n{test}" not in f"\n{done.stdout}"] == []
 
 
 @pytest.mark.parametrize(
     ("node_id", "markers", "tier"),
     [
         ("a.py::test_unlisted", set(), "quick"),
-        ("a.py::test_slow", set(), "integration"),
-        ("a.py::test_slow[1]", set(), "integration"),
+        ("a.py::test_listed", set(), "integration"),
+        ("a.py::test_listed[1]", set(), "integration"),
+        ("a.py::test_slow[1]", set(), "slow"),
+        ("a.py::test_slow", {"host", "gate"}, "slow"),
+        (PROMISE, {"processes"}, "integration"),
         ("a.py::test_unlisted", {"processes"}, "integration"),
         ("a.py::test_unlisted", {"host", "gate"}, "integration"),
         ("a.py::test_slow", {"host", "processes"}, "host"),
@@ -84,21 +90,38 @@ def test_the_gate_tests_the_promises():
     ],
 )
 def test_markers_path_and_duration_select_the_tier(node_id, markers, tier):
-    assert tier_of(node_id, markers, {"a.py::test_slow", "a.py::test_deleted"}) == tier
+    durations = {
+        "a.py::test_listed": Duration("integration", 1),
+        "a.py::test_slow": Duration("slow", 9),
+        PROMISE: Duration("slow", 9),
+    }
+    assert tier_of(node_id, markers, durations) == tier
 
 
-def test_the_fastest_functions_fill_the_budget_of_the_quick_tier():
-    cpu_s = {"a.py::many[1]": 2, "a.py::many[2]": 2, "a.py::one": 3, "a.py::tiny": 1, "a.py::huge": 9}
+@pytest.mark.parametrize(
+    ("quick_budget_s", "gate_budget_s", "expected"),
+    [
+        (7, 108, {"a.py::many": "integration", "a.py::huge": "slow"}),
+        (8, 116, {"a.py::huge": "slow"}),
+        (8, 117, {"a.py::huge": "integration"}),
+        (1, 0, {"a.py::one": "slow", "a.py::many": "slow", "a.py::huge": "slow"}),
+    ],
+)
+def test_the_fastest_functions_fill_each_budget_beside_the_promises_and_one_of_each_file(
+    quick_budget_s, gate_budget_s, expected
+):
+    kept = {"b.py::alone": 20, f"{PROMISE}_first": 30, PROMISE: 50}
+    cpu_s = {"a.py::many[1]": 2, "a.py::many[2]": 2, "a.py::one": 3, "a.py::tiny": 1, "a.py::huge": 9, **kept}
     entries = {test: Entry("passed", cpu_s=each) for test, each in cpu_s.items()}
-    assert find_slow_functions(entries, budget_s=7) == {"a.py::many": 4, "a.py::huge": 9}
-    assert find_slow_functions(entries, budget_s=8) == {"a.py::huge": 9}
+    tiers = {function: each.tier for function, each in assign_tiers(entries, quick_budget_s, gate_budget_s).items()}
+    assert tiers == {**expected, **dict.fromkeys(kept, "integration")}
 
 
 def test_the_table_is_written_from_the_latest_entries_of_a_journal(tmp_path):
     journal, table = tmp_path / "journal", tmp_path / "table"
     journal.write_text('["a.py::t", "failed", "", 9]\n["a.py::u[x y]", "passed", "", 5]\n["a.py::t", "passed", "", 1]')
-    write_table(journal, table, budget_s=2)
-    assert read_slow_functions(table) == {"a.py::u"}
+    write_table(assign_tiers(read_journal(journal), quick_budget_s=2, gate_budget_s=5), table)
+    assert read_durations(table) == {"a.py::u": ("slow", 5)}
 
 
 @pytest.mark.parametrize("prefix", TIERS_BY_PATH)

@@ -18,7 +18,7 @@
 # Daemons: etcd apiserver controllers scheduler containerd kubelet dns. Their logs are in $NODE_DIR/log.
 # The image localhost/busybox:1 is preloaded. There is no kube-proxy, so only headless Services and the API's work.
 # The host needs cgroup v1 controllers. No host-wide kernel setting is changed.
-# .ci/install installs the programs. Tests use this script through real_node.py.
+# .ci/install --extended installs the programs. Tests use this script through real_node.py.
 #
 # The node has its own network, mount, PID, IPC, UTS and cgroup namespaces. It has no route out and the host has no
 # route in, so run clients with `exec`. It sees the host's files, except /run, /var/lib and /var/log.
@@ -238,7 +238,7 @@ check() {
     die "needs permission to create namespaces" 3
   for program in etcd kube-{apiserver,controller-manager,scheduler} kubelet kubectl containerd ctr runc ip openssl \
     coredns "$BUSYBOX" "$CNI_DIR/bridge"; do
-    command -v "$program" >/dev/null || die "needs $program; run .ci/install" 4
+    command -v "$program" >/dev/null || die "needs $program; run .ci/install --extended" 4
   done
   unshare --net sh -c 'ip link add pods type bridge && ip link add type veth' 2>/dev/null ||
     die "needs a kernel with bridge and veth devices" 3

@@ -11,7 +11,7 @@ import fencepost
 from tests.support.django_state import import_path
 from tests.support.processes import ENVIRON, HANG_S, STABLE_OWNER, Cluster, free_base_port, wait_for
 
-pytestmark = [pytest.mark.host, pytest.mark.gate, pytest.mark.processes]
+pytestmark = [pytest.mark.host, pytest.mark.processes]
 
 SLOTS = 4
 SETTINGS = """

@@ -192,9 +192,7 @@ def assert_each_customer_served_once(cluster, tasks):
     assert sorted(map(int, (cluster.dir / "served").read_text().split())) == list(range(len(tasks) // 2))
 
 
-@pytest.mark.parametrize(
-    "kind", [pytest.param(kind, marks=[pytest.mark.gate] if kind == "manage" else []) for kind in WORKERS]
-)
+@pytest.mark.parametrize("kind", WORKERS)
 def test_a_cache_lock_serves_each_customer_once(cluster, memcached, kind):
     has_app = kind != "without-app"
     tasks = IN_PROCESS + ISOLATED if has_app else IN_PROCESS

@@ -1,10 +1,10 @@
-"""The gate's check that pods work on a real kubelet."""
+"""Pods work on a real kubelet."""
 
 import pytest
 
 from tests.support.processes import wait_for
 
-pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.gate]
+pytestmark = [pytest.mark.host, pytest.mark.real_node]
 
 
 def test_each_pod_starts_once_and_gets_its_result_across_a_worker_crash(jobs):
