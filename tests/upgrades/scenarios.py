@@ -13,7 +13,7 @@ from fencepost.models.definitions import RetryBody
 from fencepost.models.params import Param
 from fencepost.runner.checkpoint.ops.attempt_ops import AdoptOp, CloseOp, RecordRollback, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs, TrackJobs
 from fencepost.runner.checkpoint.ops.management_ops import (
     AttestedRow,
     AttestHostOp,
@@ -428,6 +428,14 @@ def quota_and_event_retention(quota):
     driver.do(ForgetOperations(driver.now_ms, 100, events=True))
 
 
+def required_job_from_before_deadlines():
+    driver = webhook_checkpoint(RULE)
+    driver.version = 7
+    run_id = submit(driver, required=True).detail["run_id"]
+    driver.version = None
+    driver.do(TrackJobs((driver.run(run_id).schedule_id,)))
+
+
 BOTH = (False, True)
 SCENARIOS = {
     outcome: product(KINDS, INTERRUPTIONS, REPORTS),
@@ -460,6 +468,7 @@ SCENARIOS = {
     redeployment: product(("return", "rename")),
     edit_beside_a_pending_run: product(BOTH),
     backoff_after_chosen_delays: product(("task", "task_job")),
+    required_job_from_before_deadlines: [()],
     quota_and_event_retention: product(((1, 1 << 20), (9, 1), (9, 1 << 20))),
 }
 """Each scenario, with the arguments of each of its logs."""

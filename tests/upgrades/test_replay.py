@@ -38,6 +38,7 @@ PINNED = {
     "releases/1670b361": "185773ec7f1188993977452b19c6220e267a12d820a9f3d72a7a81f1c4fdcac0",
     "releases/e651c33e": "5bd76f3b95e3ab76aecbc389b5f1b798532c2ec962db2be91e5127bc5d1813fd",
     "releases/e3e1547a1": "6831ffd8760dc9e28bf9bfc5b3cd44cccadef0ec01e948a1c88e09025d236b7f",
+    "releases/c0fa5852c": "2bdb335ae9d7c0229bafe0bbd66eeecaa8d19d6dc0464597e0623c5f1f5f9726",
     "versions/7": "f8ad17cbe2e57871c7be78109822fe1ad970010f35a3d4c6418e47f475a8c02f",
     "versions/8": "f0ffa55a8968c3f499642f871285f389a219c7b4f49fbc1c76168c09b539dd25",
     "versions/9": "84240590f249615b558f6d7b78fb61ad83346c8adffe5e1a1c7cdb223131f4d2",
@@ -244,6 +245,7 @@ def test_replay_detects_a_behavior_missing_from_version_10(monkeypatch, feature,
         ("0.9.0", 55),
         ("0.10.0", 55),
         ("0.11.0", 56),
+        ("0.12.0", 58),
     ],
 )
 def test_the_logs_cover_every_operation_type(release, count):
