@@ -33,7 +33,7 @@ command.argv = ["sh", "-c", "echo $FENCEPOST_SCHEDULED_FOR >> /var/tmp/ticks"]
 namespace = "demo"
 name = "long"
 manual = true
-command.argv = ["sh", "-c", "echo $$ >> /var/tmp/long; until rm /var/tmp/enough 2> /dev/null; do sleep 0.1; done"]
+command.argv = ["sh", "-c", "echo $$ >> /var/tmp/long; until [ -e /var/tmp/enough ]; do sleep 0.1; done"]
 """
 
 
@@ -69,7 +69,7 @@ def await_more_ticks(host):
 def replace_package(host, name, interpreter):
     """Install a package in dpkg's two steps, between which a larger upgrade can take minutes."""
     finished = states(host, "long")["Succeeded"]
-    host.run("rm -f /var/tmp/long && fencepost trigger demo/long")
+    host.run("rm -f /var/tmp/long /var/tmp/enough && fencepost trigger demo/long")
     wait_for("the long job", lambda: host.stdout_of("cat /var/tmp/long"))
     host.run(f"dpkg --unpack {name}")
     assert not [each for each in interpreters(host) if "python" in each and each != interpreter]
