@@ -34,7 +34,8 @@ OMITTED_FILES: Final = (
     "**/__pycache__",
 )
 SYSTEM_LINKS: Final = {
-    "share/terminfo": "/lib/terminfo",
+    # This ncurses files a terminal under the code of its initial: dumb, linux, rxvt, screen, tmux, vt100 and xterm.
+    **{f"share/terminfo/{ord(initial):x}": f"/lib/terminfo/{initial}" for initial in "dlrstvx"},
     "share/zoneinfo": "/usr/share/zoneinfo",
     "ssl/cert.pem": "/etc/ssl/certs/ca-certificates.crt",
     "ssl/certs": "/etc/ssl/certs",
@@ -92,7 +93,7 @@ def main(root: Path, prefix: Path) -> None:
     select_packages(folder)
     prune(folder)
     for name, target in SYSTEM_LINKS.items():
-        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).symlink_to(target)
 
 

@@ -73,7 +73,8 @@ def test_the_package_needs_no_other_python_and_credits_its_own(package, host):
 
 def test_every_compiled_module_of_the_interpreter_loads(host):
     modules = "ls /usr/lib/fencepost/python/lib/python3*/lib-dynload | cut -d . -f 1 | paste -s -d ,"
-    host.run(f'{INTERPRETER} -c "import $({modules})"')
+    done = host.run(f'TERM=xterm {INTERPRETER} -W ignore -c "import $({modules})"')
+    assert done.stderr == ""  # readline complains there if it cannot find the terminal
 
 
 def test_the_command_uses_its_bytecode_and_ignores_a_users_packages(host):
