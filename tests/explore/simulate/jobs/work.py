@@ -216,8 +216,9 @@ class Application:
                 execution.saw_stop = run.cancelled
                 self._end(execution, how)
 
-    async def send(self, _method, request):
+    async def send(self, _method, request, progress):
         """Receive a webhook, in place of the engine's HTTP client."""
+        progress.may_have_arrived = True
         body, headers = json.loads(request.body), request.headers
         identity = headers["X-Run-Id"], int(headers["X-Attempt"]), headers["X-Idempotency-Key"]
         execution = self._begin(body.get("token"), body.get("script", ["quick"]), *identity, body=body)
