@@ -2,6 +2,7 @@
 
 import lzma
 import sqlite3
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 from typing import Any, Literal
@@ -73,14 +74,21 @@ def _empty_checkpoint(cluster_id: str) -> sqlite3.Connection:
 
 def rows_of(db: sqlite3.Connection) -> Rows:
     """Return the state machine's rows in key order, without NULL values and empty tables."""
-    tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'cluster%'"
+    tables = "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'cluster%'"
     found = {}
-    for (table,) in db.execute(tables).fetchall():
-        keys = [name for (name,) in db.execute("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", (table,))]
-        cursor = db.execute(f"SELECT * FROM {table} ORDER BY {', '.join(keys)}")
+    for table, definition in db.execute(tables).fetchall():
+        cursor = db.execute(_select_in_key_order(table, definition))
         names = [column[0] for column in cursor.description]
         if rows := [
             {name: value for name, value in zip(names, row, strict=True) if value is not None} for row in cursor
         ]:
             found[table] = rows
     return found
+
+
+@cache
+def _select_in_key_order(table: str, definition: str) -> str:
+    with closing(sqlite3.connect(":memory:")) as db:
+        db.execute(definition)
+        keys = [name for (name,) in db.execute("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", (table,))]
+    return f"SELECT * FROM {table} ORDER BY {', '.join(keys)}"
