@@ -13,6 +13,7 @@ from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnEvents, 
 from fencepost.runner.workers.assignment import most_free_first, worker_capacity
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.worker.protocol import CommandTarget, Endpoint, Held, Phase, WebhookTarget
+from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION
 
 MINUTE_MS = 60_000
 NOON_MS = 1_774_785_600_000  # 2026-03-29T12:00:00Z
@@ -155,6 +156,7 @@ def contact(worker: str = "w1", **changes: Any) -> Contact:
         complete=True,
         served_s=0.0,
         mono_s=0.0,
+        extensions=frozenset({IDEMPOTENT_EXTENSION}),
     )
     return dataclasses.replace(row, **changes)
 

@@ -212,6 +212,9 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
         "cluster",
         "cluster.errors",
         "cluster.token_file",
+        "tls",
+        "tls.ssl_errors",
+        "tls.system_trust",
         *tasks,
     }
 
