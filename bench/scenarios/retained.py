@@ -29,6 +29,7 @@ from fencepost.runner.checkpoint.tables.access.routine_events import run_key
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish
+from fencepost.worker.protocol.targets import supported_extensions
 
 CLUSTER: Final = "7a6e2f3c-0000-4000-8000-000000000001"
 BASELINE_RUNS: Final = 1_000
@@ -268,4 +269,5 @@ _CONTACT: Final = Contact(
     complete=True,
     served_s=0.0,
     mono_s=0.0,
+    extensions=supported_extensions(),
 )

@@ -68,4 +68,5 @@ def test_the_client_imports_no_server_code():
         for name in ("client", "failover", "models", "errors", "public", "worker.protocol", "worker.task")
     )
     others = {name for name in loaded if name.startswith("fencepost.") and not name.startswith(allowed)}
-    assert others == {"fencepost.error_digest", "fencepost.manual", "fencepost.worker"}
+    tls = {"fencepost.tls", "fencepost.tls.ssl_errors", "fencepost.tls.system_trust"}
+    assert others == {"fencepost.error_digest", "fencepost.manual", "fencepost.worker", *tls}
