@@ -356,8 +356,8 @@ def current_run() -> Run:
     """
     if (run := CURRENT_RUN.get()) is None:
         raise RuntimeError(
-            "current_run() was called outside a task; submit the task instead of calling it, and pass the run to its"
-            " threads"
+            "current_run() was called outside a task, or in one of its threads; submit the task instead of calling it,"
+            " and pass the run to a thread as an argument"
         )
     return run
 

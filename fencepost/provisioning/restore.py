@@ -192,7 +192,7 @@ def restore_backup(
             placement.write()
             aside = _swap_folders(drafts, data_dirs)
         except InvalidCopy as error:
-            raise Failure(f"{request.backup}: {error}; nothing was restored, take another backup") from error
+            raise Failure(f"{request.backup}: {error}; nothing was restored, use another backup") from error
         except OSError as error:
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
     return Restored(
