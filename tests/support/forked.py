@@ -1,10 +1,11 @@
 """Starts a real process by forking one that has imported the product, which is most of the cost of a start.
 
-Its command line in /proc is the fork server's, and it inherits the limits that the first such start had.
+Its command line in /proc is the fork server's.
 """
 
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -19,10 +20,17 @@ from tests.support.cpu_time import FORKED_CPU_S
 from tests.support.failures import watch_log
 
 SERVER = Path(__file__).with_name("fork_server.py")
+_MOUNTS = Path("/proc/self/ns/mnt")
+_FIRST_MOUNTS = _MOUNTS.readlink()
+
+
+def has_own_mounts() -> bool:
+    """Return whether the test has entered a mount namespace, which a forked process would not share."""
+    return _MOUNTS.readlink() != _FIRST_MOUNTS
 
 
 @cache
-def _connect(preloaded: tuple[str, ...], env: frozendict) -> int:
+def _connect(preloaded: tuple[str, ...], env: frozendict, _open_files: tuple[int, int]) -> int:
     """Start a fork server, which lasts as long as this process, and return the descriptor for its requests."""
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with ours, theirs:
@@ -43,7 +51,8 @@ class ForkedProcess:
         request = {"folder": str(cwd), "module": module, "arguments": [str(each) for each in arguments]}
         self._replies, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         weakref.finalize(self, self._replies.close)
-        with theirs, socket.socket(fileno=os.dup(_connect(preloaded, frozendict(env)))) as server:
+        requests = _connect(preloaded, frozendict(env), resource.getrlimit(resource.RLIMIT_NOFILE))
+        with theirs, socket.socket(fileno=os.dup(requests)) as server:
             socket.send_fds(server, [json.dumps(request).encode()], [log.fileno(), theirs.fileno()])
         self.pid = json.loads(self._replies.recv(1024))
 

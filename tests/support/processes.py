@@ -24,7 +24,7 @@ from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
 from fencepost.tls.authority import Authority, new_key_and_csr
 from tests.support import port_reservations
-from tests.support.forked import ForkedProcess
+from tests.support.forked import ForkedProcess, has_own_mounts
 
 ROOT = Path(__file__).parents[2]
 FENCEPOST = [sys.executable, "-m", "fencepost"]
@@ -97,9 +97,6 @@ def fresh_key() -> str:
 
 class Cluster:
     """One cluster folder and the processes that run from it."""
-
-    forks = True
-    """Unset it where a process's start, its memory or its entries in /proc are the subject."""
 
     def __init__(
         self, folder: Path, voters: int = 3, workers: int = 1, *, tls: bool = False, init_with: Path | None = None
@@ -189,7 +186,8 @@ class Cluster:
         where = {"cwd": self.folder, "env": {**ENVIRON, "PYTHONPATH": str(build)}}
         preloaded = PRELOADED.get(words[0])
         is_module = self.program[:2] == FENCEPOST[:2]
-        if self.forks and preloaded and is_module and Path(build, "fencepost/process/voter").is_dir():
+        has_modules = Path(build, "fencepost/process/voter").is_dir()  # older releases have another layout
+        if preloaded and is_module and has_modules and not has_own_mounts():
             module, *arguments = self.program[2:]
             return ForkedProcess(module, [*arguments, *words], preloaded=preloaded, log=log, **where)
         streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
