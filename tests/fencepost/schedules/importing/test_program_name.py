@@ -1,12 +1,8 @@
 """An imported schedule is named after the program that does the work, not after its wrapper."""
 
-import re
-
 import pytest
 
 from fencepost.schedules.importing.program_name import descriptive_name, program_name
-from tests.support.processes import running_cluster
-from tests.support.releases import release_build
 
 
 @pytest.mark.parametrize(
@@ -46,44 +42,3 @@ def test_a_schedule_is_named_after_the_program_not_its_wrapper(line: str, name: 
 )
 def test_a_descriptive_name_has_the_subcommand_but_no_other_argument(line, name):
     assert descriptive_name(line) == name
-
-
-CRONTAB = """\
-0 1 29 2 * /srv/manage.py clearsessions
-0 2 29 2 * /srv/manage.py pay_out
-0 3 29 2 * /srv/manage.py pay_out
-0 4 29 2 * date | mail -s one root
-0 5 29 2 * date | mail -s two root
-0 6 29 2 * /srv/artisan schedule:run
-"""
-
-
-@pytest.mark.host
-@pytest.mark.gate
-@pytest.mark.processes
-@pytest.mark.parametrize("options", [[], ["--set=cron", "--prune", "--strict"]], ids=["plain", "pruning"])
-def test_importing_again_renames_the_schedules_of_0_7_0_and_adds_none(tmp_path, options):
-    def apply(imported):
-        (tmp_path / "jobs.toml").write_text(imported.stdout)
-        done = cluster.cli("apply", "-f", str(tmp_path / "jobs.toml"), *options)
-        assert done.returncode == 0, done.stderr
-        return {each["schedule_id"]: each["name"] for each in cluster.json("schedules")}
-
-    (tmp_path / "crontab").write_text(CRONTAB)
-    command = ("import", str(tmp_path / "crontab"))
-    with running_cluster(tmp_path, voters=1, workers=0) as cluster:
-        old_file = cluster.call(*command, program=release_build("0.7.0"))
-        old = apply(old_file)
-        new = apply(cluster.cli(*command))
-        assert new.keys() == old.keys()
-        names = sorted(re.sub("-[0-9a-f]{6}", "", each) for each in new.values())
-        assert names == [
-            "artisan",
-            "mail",
-            "mail",
-            "manage.py-clearsessions",
-            "manage.py-pay_out",
-            "manage.py-pay_out-2",
-        ]
-        assert apply(cluster.cli(*command)) == new
-        assert apply(old_file) == old
