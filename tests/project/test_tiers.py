@@ -101,17 +101,16 @@ def test_markers_path_and_duration_select_the_tier(node_id, markers, tier):
 @pytest.mark.parametrize(
     ("quick_budget_s", "gate_budget_s", "expected"),
     [
-        (7, 108, {"a.py::many": "integration", "a.py::huge": "slow"}),
-        (8, 116, {"a.py::huge": "slow"}),
-        (8, 117, {"a.py::huge": "integration"}),
-        (1, 0, {"a.py::one": "slow", "a.py::many": "slow", "a.py::huge": "slow"}),
+        (4, 92, {"a.py::many": "integration", "b.py::alone": "slow"}),
+        (4, 101, {"a.py::many": "integration", "b.py::alone": "integration"}),
+        (1, 0, {"a.py::one": "slow", "a.py::many": "slow", "b.py::alone": "slow"}),
     ],
 )
 def test_the_fastest_functions_fill_each_budget_beside_the_promises_and_one_of_each_file(
     quick_budget_s, gate_budget_s, expected
 ):
-    kept = {"b.py::alone": 20, f"{PROMISE}_first": 30, PROMISE: 50}
-    cpu_s = {"a.py::many[1]": 2, "a.py::many[2]": 2, "a.py::one": 3, "a.py::tiny": 1, "a.py::huge": 9, **kept}
+    kept = {"c.py::alone": 4, f"{PROMISE}_first": 30, PROMISE: 50}
+    cpu_s = {"a.py::many[1]": 2, "a.py::many[2]": 2, "a.py::one": 3, "a.py::tiny": 1, "b.py::alone": 9, **kept}
     entries = {test: Entry("passed", cpu_s=each) for test, each in cpu_s.items()}
     tiers = {function: each.tier for function, each in assign_tiers(entries, quick_budget_s, gate_budget_s).items()}
     assert tiers == {**expected, **dict.fromkeys(kept, "integration")}

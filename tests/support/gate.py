@@ -58,7 +58,12 @@ PROMISES = {
     "An upgrade can be made under load, and undone": (
         "processes/test_upgrade.py",
         "processes/test_upgrade_from_older_releases.py",
+        "upgrades/test_early_features.py",
         "processes/test_version_hold.py::test_three_voters_return_to_the_previous_release_after_work_under_a_hold",
+    ),
+    "The result that an old worker reports is never lost": (
+        "processes/test_old_programs.py::test_a_worker_of_",
+        "processes/test_old_programs.py::test_the_unsent_result_in_an_old_ledger_arrives",
     ),
     "The data of every release opens whole": (
         "upgrades/test_replay.py::test_logs_replay_to_the_same_results_and_rows",
@@ -74,9 +79,14 @@ PROMISES = {
 
 SMOKE_TESTS = {
     "The console in a browser": "fencepost/console/test_browser.py::test_sign_in_shows_what_needs_attention",
+    "The demo": "processes/test_demo.py::test_the_demo_kills_the_owner",
+    "The quickstart": "project/test_manual.py::test_the_quickstart_works",
+    "The examples of the previous release": "upgrades/test_shipped_examples.py::test_the_readme",
+    "Commands on standard input": "processes/test_stdin.py::test_stdin_commands_work_end_to_end",
+    "These lists": "project/test_tiers.py::test_the_gate_tests_the_promises",
     "Pods": "worker/pods/test_cluster.py::test_show_logs_cancel_and_attest",
 }
-"""One test of each subject whose tests are all slow."""
+"""One test of each subject that only slow tests cover."""
 
 KEPT = tuple(f"tests/{test}" for tests in (*PROMISES.values(), SMOKE_TESTS.values()) for test in tests)
 

@@ -98,6 +98,9 @@ def fresh_key() -> str:
 class Cluster:
     """One cluster folder and the processes that run from it."""
 
+    forks = True
+    """Unset it where a process's start or its command line in /proc matters."""
+
     def __init__(
         self, folder: Path, voters: int = 3, workers: int = 1, *, tls: bool = False, init_with: Path | None = None
     ) -> None:
@@ -187,7 +190,7 @@ class Cluster:
         preloaded = PRELOADED.get(words[0])
         is_module = self.program[:2] == FENCEPOST[:2]
         has_modules = Path(build, "fencepost/process/voter").is_dir()  # older releases have another layout
-        if preloaded and is_module and has_modules and not has_own_mounts():
+        if self.forks and preloaded and is_module and has_modules and not has_own_mounts():
             module, *arguments = self.program[2:]
             return ForkedProcess(module, [*arguments, *words], preloaded=preloaded, log=log, **where)
         streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}

@@ -44,6 +44,7 @@ def doctor_notes(cluster):
 
 def test_a_default_user_keeps_unnamed_jobs_and_notifications_from_roots_files(tmp_path):
     cluster = Cluster(tmp_path, voters=1)
+    cluster.forks = False  # `doctor` reads the worker's command line
     config, token = cluster.dir / "worker.toml", cluster.dir / "credentials/recovery.token"
     (tmp_path / "jobs.py").write_text(TASKS)
     (cluster.dir / "secrets/test").mkdir(parents=True)
