@@ -299,12 +299,14 @@ async def test_adding_once_to_many_schedules_costs_little_more_than_another_edit
 
     async def largest_step(changes):
         monthly = {"cron": "0 0 1 * *", "catch_up": {"window": "20d"}, "idempotent": False}
-        definitions = [schedule(name_of("killed", n), **monthly, **changes(n)) for n in range(200)]
+        definitions = [schedule(name_of("healthy", n), **monthly, **changes(n)) for n in range(200)]
         with metering(site) as meter:
             await site.apply(*definitions)
         assert max(step.calendar_searches for step in meter.steps) <= MAX_CALENDAR_SEARCHES
         return max(step.sql_steps for step in meter.steps)
 
+    site.db.execute("UPDATE schedules SET pruned_before_ms = NULL")  # pruned history adds a record of its own
+    site.voter.machine.clear_caches()
     with undoing_changes(site):
         ordinary = await largest_step(lambda _: {"retention": "900d"})
     adopting = await largest_step(lambda n: {"once": {"id": f"customer-{n}", "per": "month"}})
