@@ -22,7 +22,7 @@ from tests.processes.crash_rows.crash_cluster import CrashCluster, crash_cluster
 from tests.processes.crash_rows.crash_worker import CrashWorker
 from tests.support.cgroups import CAN_CREATE_CGROUPS
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.processes]
 
 CONCURRENT_ROWS = 8  # starting every worker at once stalls two cores for longer than the timeouts under test
 

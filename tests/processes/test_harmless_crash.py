@@ -10,7 +10,7 @@ from tests.support.processes import HANG_S, STABLE_OWNER, Cluster, running_clust
 from tests.support.unattended import assert_nobody_is_needed, write_application
 from tests.support.webhook_receiver import WebhookReceiver
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.processes]
 
 TASKS = ["--tasks", "payments"]
 

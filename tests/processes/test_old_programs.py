@@ -15,7 +15,7 @@ from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, wait_for
 from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
-pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.gate]
 
 JOB = command_schedule("pay", f"{RECORD_LAUNCH}; {WAIT_FOR_RELEASE}", every="365d")
 

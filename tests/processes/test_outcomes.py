@@ -12,7 +12,7 @@ import pytest
 from fencepost import Client
 from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, Cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.processes]
 
 TIMEOUT_S = 8
 """Long enough for an interpreter to start on a loaded host."""

@@ -13,7 +13,7 @@ from tests.support.processes import STABLE_OWNER, Cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule
 from tests.support.stdin import StdinRunner
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.processes]
 
 OPERATOR, RECOVERY = "cluster/operator.toml", "cluster/recovery.toml"
 

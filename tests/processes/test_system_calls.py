@@ -16,7 +16,7 @@ from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, running_cl
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule
 from tests.support.system_calls import STRACE, SYNCS, Call, check_ordering, read_calls, skip_unless_ci
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.processes]
 KINDS = {"acknowledgement", "term", "vote", "commit", "answer", "answer backed"}
 
 

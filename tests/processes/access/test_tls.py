@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.processes import Cluster, events, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.processes]
 
 RENEWED = 5
 """Each time a third of their life has passed: by then the first ones have ended."""

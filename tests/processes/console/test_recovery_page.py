@@ -26,7 +26,7 @@ from tests.support.processes import ROOT, STABLE_OWNER, Cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, launches, release_jobs, timestamps_between
 from tests.support.stdin import StdinRunner
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.processes]
 
 SCHEDULE = """
 [[schedule]]

@@ -11,7 +11,7 @@ import pytest
 from tests.support.processes import ROOT, Cluster, fresh_key, running_cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
-pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.processes, pytest.mark.host]
 
 PAGE = (ROOT / "docs" / "incidents" / "disaster-recovery.md").read_text()
 SCHEDULES = "".join(

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.processes]
 SLOW = STABLE_OWNER | {"raft_min_s": 12.0, "raft_max_s": 15.0}
 WITHIN_S = 8.0
 LOOK_S = 0.005

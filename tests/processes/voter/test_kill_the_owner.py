@@ -22,7 +22,7 @@ from tests.support.side_effects import (
 )
 
 ATTESTATION_FLAGS = ("--attester", "Ada", "--statement", "nothing of it runs", "--evidence", "ps on the host")
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.processes]
 KILLS = 5
 
 

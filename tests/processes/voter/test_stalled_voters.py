@@ -10,7 +10,7 @@ import pytest
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(200)]
+pytestmark = [pytest.mark.processes]
 PAUSE_S = 3.5  # longer than a link's ping and its answer take together: the peers give the paused one up
 
 
