@@ -65,7 +65,6 @@ class WorkRef:
         consumed_ms: when the permit was consumed, UTC.
         stop_requested: the ledger records a cancellation.
         process_lock: as in the receipt, like `pid_namespace`.
-        is_notification: as in the binding.
     """
 
     run_id: str
@@ -77,7 +76,6 @@ class WorkRef:
     stop_requested: bool = False
     process_lock: str = ""
     pid_namespace: str = ""
-    is_notification: bool = False
 
 
 class Work(Protocol):

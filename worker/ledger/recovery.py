@@ -467,5 +467,4 @@ def work_ref(row: LedgerRow) -> WorkRef:
         stop_requested=row.stop_noted_ms is not None,
         process_lock=row.receipt.process_lock if row.receipt is not None else "",
         pid_namespace=row.receipt.pid_namespace if row.receipt is not None else "",
-        is_notification=row.binding.is_notification,
     )

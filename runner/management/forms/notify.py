@@ -58,5 +58,5 @@ def _delivery_problem(row: Schedule, endpoint: Endpoint | None, attempted: int) 
     if attempted:
         return f"{attempted} notification{'s' * (attempted != 1)} undelivered; see `fencepost deliveries`"
     if row.problem is not None:
-        return f"its last notification was not delivered; see `fencepost runs --schedule {name}`"
+        return f"its last notification may not have been delivered; see `fencepost runs --schedule {name}`"
     return None

@@ -130,7 +130,7 @@ class World:
             lasts_s = Random(binding.run_id).choices((0.001, 0.03, 0.3), (58, 40, 2))[0]
             return Behaviour(submit_s=0.0, lasts_s=lasts_s, dies_with_worker=True)
         what = f"{self.plan.seed} {claim.schedule} {binding.occurrence.partition('/')[0]} {binding.attempt}"
-        leftovers = self.plan.bank and isinstance(claim.target, CommandTarget) and not binding.is_notification
+        leftovers = self.plan.bank and isinstance(claim.target, CommandTarget)
         return draw_behaviour(Random(what), wild=self.plan.wild, leftovers=leftovers)
 
     def scope_of(self, name: str) -> frozenset[str] | None:

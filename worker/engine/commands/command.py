@@ -123,7 +123,7 @@ class CommandEngine:
         job = self._encode_job(claim, token, default_user, expires_at_s=capability.expires_at_s)
         while True:
             try:
-                return await self._start(key, job, is_task=is_task, is_notification=claim.binding.is_notification)
+                return await self._start(key, job, is_task=is_task)
             except TemporarilyRefused:
                 if self._clock.mono_s() + _RETRY_S >= until_s:
                     raise
@@ -162,7 +162,7 @@ class CommandEngine:
             raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")
         return job
 
-    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool, is_notification: bool) -> CommandWork:
+    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool) -> CommandWork:
         """Try once to start the job under a keeper; raise Refused or TemporarilyRefused if it did not start.
 
         If the keeper dies during the start, kill the job's processes and raise SubmissionUnknown.
@@ -173,7 +173,7 @@ class CommandEngine:
             raise TemporarilyRefused(f"cannot create a supervisor process: {fault.strerror}") from fault
         record = await keeper.next_record()
         if record is not None and record.state == "running":
-            self._observed[key] = work = CommandWork(keeper, record, self._limits, is_notification=is_notification)
+            self._observed[key] = work = CommandWork(keeper, record, self._limits)
             return work
         has_begun = record is None and keeper.may_have_started(*key)
         keeper.release()
@@ -213,14 +213,12 @@ class CommandEngine:
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
         keeper = self._keepers.adopt(record)
-        return CommandWork(
-            keeper, record, self._limits, is_cancelled=ref.stop_requested, is_notification=ref.is_notification
-        )
+        return CommandWork(keeper, record, self._limits, is_cancelled=ref.stop_requested)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome of an attempt that was reported as unknown, if its keeper has since recorded one."""
         record = self.late_record(ref)
-        return None if record is None else command_outcome(record, is_notification=ref.is_notification)
+        return None if record is None else command_outcome(record)
 
     def late_record(self, ref: WorkRef) -> Record | None:
         """Return the final record behind `late_outcome`, if there is one."""
@@ -279,16 +277,7 @@ class CommandEngine:
 class CommandWork:
     """A handle to stop or await a command through its keeper, whichever incarnation started it (`base.Work`)."""
 
-    def __init__(
-        self,
-        keeper: Keeper,
-        record: Record,
-        limits: Limits,
-        *,
-        is_cancelled: bool = False,
-        is_notification: bool = False,
-    ) -> None:
-        self._is_notification = is_notification
+    def __init__(self, keeper: Keeper, record: Record, limits: Limits, *, is_cancelled: bool = False) -> None:
         self._is_cancelled = is_cancelled
         self._keeper = keeper
         self._record = record
@@ -329,7 +318,7 @@ class CommandWork:
 
     async def observe(self) -> Outcome:
         """Wait for the outcome; raises as `final_record`."""
-        return command_outcome(await self.final_record(), is_notification=self._is_notification)
+        return command_outcome(await self.final_record())
 
     async def final_record(self) -> Record:
         """Wait for the keeper's final record; raise OutcomeUnknown if the keeper dies or cannot confirm termination.
@@ -400,13 +389,12 @@ def stop_cause(record: Record) -> StopCause | None:
     return StopCause.SHUTDOWN if record.shutdown else _STOP_CAUSES.get(record.cause)
 
 
-def command_outcome(record: Record, *, is_notification: bool = False) -> Outcome:
+def command_outcome(record: Record) -> Outcome:
     """Convert a keeper's final record, possibly a refusal."""
     if record.state == "refused":
         return refused_outcome(record.why, record.started_ms, job_at_fault=not record.not_now)
     cause = stop_cause(record)
-    # A notification's `mail` may leave a process behind, and nobody would rerun it if it were interrupted.
-    has_lost_work = record.ended > 0 and not is_notification
+    has_lost_work = record.ended > 0
     unstopped = Ending.UNFINISHED if has_lost_work else Ending.COMPLETED
     success = unstopped if cause is None else Ending.SUCCESS_AFTER_STOP
     output_loss = not_stored_warning(record.output_error)

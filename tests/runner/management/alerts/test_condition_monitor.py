@@ -20,7 +20,7 @@ from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.status.metrics import load_series
 from fencepost.runner.management.api.status.pool_load import scan_pool_load
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
-from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
+from fencepost.worker.protocol import BACKGROUND, Accept, CommandTarget, Interruption, Quiet, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.history import Witnessed
 from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK, describe_wait
 from fencepost.worker.protocol.resources import Resources
@@ -197,6 +197,25 @@ async def test_a_task_past_its_timeout(one, worker):
     await worker.report(worker.finish(claim))
     worker.drop(claim)
     assert alerts(await serve(worker, 90)) == [("resolve", "demo/past_timeout/mail")]
+
+
+@scenario
+async def test_an_interrupted_notification_is_a_condition_and_is_not_sent_again(one, worker):
+    mail = structs.replace(rule("mail", ("failed",), service=None), target=CommandTarget(("mail",)), retry=Retry(5))
+    await one.apply(mail, key="mail")
+    await submit(one, 1)
+    sent = []
+
+    async def work(claim):
+        report = worker.finish(claim, succeeded=False)
+        if claim.binding.is_notification:
+            sent.append(claim)
+            attempt = worker._of(claim.binding.run_id, claim.binding.attempt)
+            report = Quiet(**attempt, interrupted=Interruption("succeeded", one.clock.wall_ms()), stop_cause=BACKGROUND)
+        await worker.report(report)
+
+    assert ("trigger", "demo/notification/mail") in alerts(await serve(worker, 400, work))
+    assert [queries.run(one.log.db, each.binding.run_id).state.value for each in sent] == ["Quiesced"]
 
 
 @scenario

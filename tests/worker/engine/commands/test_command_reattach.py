@@ -285,11 +285,10 @@ async def test_a_stop_ends_the_wait_for_background_processes(folder: Path) -> No
     assert live_processes(folder) == []
 
 
-@pytest.mark.parametrize("is_notification", [False, True])
-async def test_the_next_incarnation_reports_a_killed_background_process(folder: Path, *, is_notification: bool) -> None:
+async def test_the_next_incarnation_reports_a_killed_background_process(folder: Path) -> None:
     await killed_worker(folder, "sleep 600 &")
-    outcome = await end_of(engine(folder).reattach(WorkRef(folder.name, 1, None, is_notification=is_notification)))
-    assert (outcome.succeeded, outcome.is_interrupted) == (is_notification, not is_notification)
+    outcome = await end_of(engine(folder).reattach(WorkRef(folder.name, 1, None)))
+    assert (outcome.succeeded, outcome.is_interrupted) == (False, True)
     assert "sleep (pid " in outcome.evidence
 
 

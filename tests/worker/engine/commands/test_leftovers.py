@@ -68,11 +68,11 @@ async def test_an_agent_does_not_hide_other_work(folder):
     assert re.search(r"killed 1 .*: ssh \(pid \d+\);", outcome.evidence)
 
 
-async def test_a_notification_is_exempt(folder):
+async def test_a_killed_mailer_interrupts_its_notification(folder):
     made = claim((folder.name, 1), incarnation="i", ledger="l", target=CommandTarget(("sh", "-c", "sleep 600 &")))
     made = replace(made, binding=replace(made.binding, occurrence="notice/1"))
     work = await engine(folder, IMPATIENT).submit(LaunchCapability(folder.name, 1, 7, mint=MINT), made)
-    assert (await work.observe()).succeeded
+    assert (await work.observe()).stop_cause == "background"
 
 
 def test_the_count_of_an_earlier_releases_keeper_is_enough():
