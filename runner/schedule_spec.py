@@ -16,7 +16,7 @@ from fencepost.models.params import Param
 from fencepost.models.shift import MAX_MOVE_DAYS, Shift
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
-from fencepost.worker.protocol.frozen_target import target_bytes
+from fencepost.worker.protocol.frozen_target import ordered_bytes, target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, endpoint_of, kind_of
 
 DEFAULT_DEADLINE_S: Final = 86_400
@@ -505,15 +505,17 @@ def max_lateness_ms(spec: ScheduleSpec) -> int:
     return max(window_s * 1000, LATENESS_MS)
 
 
-def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) -> list[str]:
+def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True, ordered: bool = False) -> list[str]:
     """Return the schedule file keys whose values differ between two definitions, ignoring `DERIVED_FIELDS`.
 
     Args:
         exact: compare targets as encoded. Their arguments are untyped, and in Python `1 == 1.0 == True`.
+        ordered: also compare the order of the dictionaries in them. That is an edit to store, but changes no work.
     """
     differs = list(map(ne, astuple(old), astuple(new), strict=False))
     if exact and not differs[_TARGET]:
-        differs[_TARGET] = target_bytes(new.target) != target_bytes(old.target)
+        encode = ordered_bytes if ordered else target_bytes
+        differs[_TARGET] = encode(new.target) != encode(old.target)
     keys = compress(new.__struct_fields__, differs)
     return [_FILE_KEYS.get(key, key) for key in keys if key not in DERIVED_FIELDS]
 

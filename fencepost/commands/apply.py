@@ -191,4 +191,9 @@ def _as_stored(schedule: ScheduleBody, calendars: Calendars) -> ScheduleBody:
 
 def _definition_lines(**part: Any) -> list[str]:  # noqa: ANN401  # fields of ApplyBody
     """Render definitions as schedule file lines, with variables and headers sorted."""
-    return file_text(msgspec.to_builtins(ApplyBody(**part), order="deterministic")).splitlines()
+    body = ApplyBody(**part)
+    tables = msgspec.to_builtins(body, order="deterministic")
+    for schedule, table in zip(body.schedules, tables.get("schedules", ()), strict=True):
+        if schedule.call is not None:  # the order inside an argument is stored
+            table["call"]["args"] = dict(sorted(schedule.call.args.items()))
+    return file_text(tables).splitlines()

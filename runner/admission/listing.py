@@ -150,8 +150,8 @@ def read_listing(
         if _is_monitored_by_worker(held[key]) and _should_record_monitoring(db, memory, attempt, ledger):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
-    targets = _targets_by_digest(db, memory, (attempt for _, attempt in oldest))
-    listed = {key: build_claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
+    targets = _targets_by_run(db, memory, (attempt for _, attempt in oldest))
+    listed = {key: build_claim(db, memory, head, attempt, targets[attempt.run_id]) for key, attempt in oldest}
     return Listing(
         resumed=tuple(sorted(resumed)),
         corrupt=tuple(key for key, claim in listed.items() if claim is None),
@@ -176,16 +176,15 @@ def _allows_pacing(db: sqlite3.Connection, memory: CheckpointCache, claimed: Col
     return all(limits.get(attempt.authority) == NO_POOL_LIMIT for attempt in claimed)
 
 
-def _targets_by_digest(
+def _targets_by_run(
     db: sqlite3.Connection, memory: CheckpointCache, attempts: Iterable[Attempt]
 ) -> dict[str, Target | None]:
-    """Read each distinct target of these attempts once; None if no stored bytes fit its digest."""
+    """Read the target of each attempt; None if no stored bytes fit its digest. Equal digests may differ in order."""
     targets = {}
     for attempt in attempts:
-        if attempt.digest not in targets:
-            run = memory.run(db, attempt.run_id)
-            assert run is not None, "an attempt without its run"
-            targets[attempt.digest] = queries.verified_target(db, run.schedule_id, attempt.digest)
+        run = memory.run(db, attempt.run_id)
+        assert run is not None, "an attempt without its run"
+        targets[run.run_id] = queries.verified_target(db, run.schedule_id, attempt.digest)
     return targets
 
 

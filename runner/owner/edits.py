@@ -27,7 +27,7 @@ def changed_rows(op: Op, rows: Mapping[tuple[str, str], Schedule]) -> Iterator[S
         is_noop = (
             op.enabled is row.enabled
             if isinstance(op, SetEnabled)
-            else name in specs and not changed_keys(row.spec, specs[name])
+            else name in specs and not changed_keys(row.spec, specs[name], ordered=True)
         )
         if not is_noop:
             yield row

@@ -3,7 +3,7 @@
 Release 0.12.0 runs them too, so they use only what it had.
 """
 
-from fencepost.worker.protocol import WebhookTarget
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.support.jobs import submit
 from tests.upgrades.scenario_steps import launch
@@ -17,7 +17,15 @@ def unsent_webhook_job_is_submitted_again():
     submit(driver, **job)
 
 
+def unsorted_arguments_are_stored():
+    first, second = (TaskTarget("export", {"row": row}) for row in ({"to": 1, "from": 2}, {"from": 2, "to": 1}))
+    driver = webhook_checkpoint(spec(target=first))
+    driver.apply(spec(target=second))
+    submit(driver, call=first)
+
+
 SCENARIOS = {
+    unsorted_arguments_are_stored: [()],
     unsent_webhook_job_is_submitted_again: [()],
 }
 """Each scenario, with the arguments of each of its logs: `{scenario: [(), ...]}`."""

@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.worker.protocol.claims import Claim
-from fencepost.worker.protocol.targets import CommandTarget, RemoteTarget, Target
+from fencepost.worker.protocol.targets import CommandTarget, RemoteTarget, Target, TaskTarget
 
 DIGEST_MISMATCH: Final = (
     "the target does not match the digest in its claim: it is corrupt, or this worker is"
@@ -22,6 +22,14 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 def target_bytes(target: Target) -> bytes:
     """Encode a target as canonical JSON: fields in declaration order, dictionary keys sorted."""
     return _encoder.encode(target)
+
+
+def ordered_bytes(target: Target) -> bytes:
+    """Like `target_bytes`, but keep the order of the dictionaries inside a task's arguments. No digest depends on it."""
+    if not isinstance(target, TaskTarget):
+        return target_bytes(target)
+    args = {name: msgspec.Raw(msgspec.json.encode(each)) for name, each in target.args.items()}
+    return _encoder.encode(replace(target, args=args))
 
 
 def target_digest(target: Target) -> str:

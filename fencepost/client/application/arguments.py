@@ -7,7 +7,7 @@ from typing import Final, TypeAlias, get_args
 
 from fencepost.client.application.encoding.task_arguments import base64_arguments, encode_arguments
 from fencepost.client.application.encoding.unset_fields import with_unset_fields
-from fencepost.client.application.encoding.values import to_json
+from fencepost.client.application.encoding.values import keeping_order, to_json
 from fencepost.client.application.task_call import TaskCall, check_current, warn_about_task
 from fencepost.models.outstanding.resolutions import Decision
 from fencepost.worker.task_policy import duration_seconds, exception_names
@@ -66,7 +66,8 @@ def _convert_member(key: str, value: object, *, allow_null: bool = False) -> obj
         call = {**value, "args": encode_arguments(str(value.get("task")), value["args"])}
         if names := base64_arguments(call["args"]):
             call["base64_args"] = sorted(names)
-        value = with_unset_fields(call, allow_null=allow_null)
+        call = with_unset_fields(call, allow_null=allow_null)
+        value = {**call, "args": {name: keeping_order(each) for name, each in call["args"].items()}}
     if key in _TABLES and isinstance(value, list | tuple):
         return [_convert_member(key, each) for each in value]
     return with_durations(value) if key in _TABLES and isinstance(value, Mapping) else value

@@ -48,7 +48,7 @@ from fencepost.runner.checkpoint.tables.webhooks import deliveries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, job_id
 from fencepost.runner.schedule_spec import At, ScheduleSpec, TriggerSpec
 from fencepost.worker.protocol import Target, TaskTarget, WebhookTarget
-from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+from fencepost.worker.protocol.frozen_target import digest_of, ordered_bytes, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
 RECHECK_MS: Final = 60_000
@@ -102,7 +102,7 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
         size=len(target),
     )
     row = _new_row(commit, job, _encoder.encode(settings), has_delay=bool(op.delay_ms))
-    commit.cache.insert_job(row, target)
+    commit.cache.insert_job(row, ordered_bytes(op.spec.target) if commit.has(Feature.ORDERED_ARGUMENTS) else target)
     track_job(commit, job.spec, max(job.at_ms, commit.now_ms))
     if not starts_now:
         _audit(commit, job, op, SCHEDULED)

@@ -225,3 +225,5 @@ class Feature(Enum):
 
     UNSENT_DELIVERIES = 13
     """The result of submitting or cancelling a webhook job does not count `no_connection` as a possible delivery."""
+    ORDERED_ARGUMENTS = 13
+    """The dictionaries in a task's arguments keep their order, and an edit of only that order is stored."""

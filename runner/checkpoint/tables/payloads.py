@@ -3,6 +3,9 @@
 A schedule and its runs share one row of `payloads`, keyed by digest. Nearly every one-off job has a target of its own,
 and a digest would put each on another page. From cluster version 7, a job's target is therefore in `job_payloads`, under
 the job's time-ordered ID. Those of earlier jobs stay where they are.
+
+A digest ignores the order of dictionaries, so schedules that share one may differ in it. From cluster version 13, each
+schedule whose arguments are not sorted has a further row under `DIGEST/SCHEDULE_ID`, which is deleted with the shared one.
 """
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
@@ -16,12 +19,15 @@ import msgspec
 
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, SHARES_PAYLOAD
 from fencepost.worker.protocol import Target
+from fencepost.worker.protocol.frozen_target import digest_of, ordered_bytes, target_bytes
 
 _STORE: Final = "INSERT OR IGNORE INTO payloads (digest, target) VALUES (?, ?)"
 _STORE_OF_JOB: Final = "INSERT INTO job_payloads (schedule_id, target) VALUES (?, ?)"
-# The runs of jobs need no search: a job is never edited, and its row outlives its run.
+_STORE_ORDER: Final = "INSERT OR REPLACE INTO payloads (digest, target) VALUES (? || '/' || ?, ?)"
+_DELETE_ORDER: Final = "DELETE FROM payloads WHERE digest = ? || '/' || ?"
+# The runs of jobs need no search: a job is never edited, and its row outlives its run. '0' follows '/' in ASCII.
 _UNUSED: Final = f"""
-    DELETE FROM payloads WHERE digest = :digest
+    DELETE FROM payloads WHERE digest >= :digest AND digest < :digest || '0'
         AND NOT EXISTS (SELECT 1 FROM runs INDEXED BY runs_by_target WHERE digest = :digest AND NOT {JOB_RUN})
         AND NOT EXISTS (SELECT 1 FROM schedules INDEXED BY schedules_by_payload WHERE digest = :digest AND {SHARES_PAYLOAD})"""
 _MAX_CACHED_BYTES: Final = 4_096
@@ -33,8 +39,9 @@ _decode_cached = lru_cache(maxsize=4_096)(_decode)  # most runs of a schedule ha
 def target_sql(schedule_id: str, digest: str) -> str:
     """Return SQL for the stored target of a run, schedule or job, given SQL for these two of its columns."""
     own = f"SELECT target FROM job_payloads WHERE job_payloads.schedule_id = {schedule_id}"
+    ordered = f"SELECT target FROM payloads WHERE payloads.digest = {digest} || '/' || {schedule_id}"
     shared = f"SELECT target FROM payloads WHERE payloads.digest = {digest}"
-    return f"IFNULL(({own}), ({shared}))"
+    return f"COALESCE(({own}), ({ordered}), ({shared}))"
 
 
 def decode_target(encoded: bytes) -> Target:
@@ -46,6 +53,15 @@ def decode_target(encoded: bytes) -> Target:
 def store(db: sqlite3.Connection, digest: str, target: bytes) -> None:
     """Store a target's bytes under their digest, once."""
     db.execute(_STORE, (digest, target))
+
+
+def store_order(db: sqlite3.Connection, schedule_id: str, target: Target) -> None:
+    """Set the order in which a schedule's runs with this target receive the dictionaries in its arguments."""
+    canonical, ordered = target_bytes(target), ordered_bytes(target)
+    if ordered == canonical:
+        db.execute(_DELETE_ORDER, (digest_of(canonical), schedule_id))
+    else:
+        db.execute(_STORE_ORDER, (digest_of(canonical), schedule_id, ordered))
 
 
 def store_all(db: sqlite3.Connection, targets: Mapping[str, bytes]) -> None:

@@ -46,14 +46,14 @@ from fencepost.runner.checkpoint.tables.schema import (
     WATCHES_CLUSTER,
 )
 from fencepost.worker.protocol import Target
-from fencepost.worker.protocol.frozen_target import digest_of
+from fencepost.worker.protocol.frozen_target import digest_of, target_digest
 
 _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"
 _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if state not in ENDED)
 _ATTEMPTS: Final = f"SELECT {ATTEMPT_COLUMNS} FROM attempts"
 _SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips"
-_TARGET: Final = f"SELECT {target_sql('?', '?')}"
+_TARGET: Final = f"SELECT {target_sql(':schedule_id', ':digest')}"
 _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
 _NO_JOBS: Final = f"INDEXED BY schedules_defined WHERE {NOT_JOB}"
 
@@ -253,8 +253,15 @@ def target(db: sqlite3.Connection, digest: str) -> Target:
 
 def verified_target(db: sqlite3.Connection, schedule_id: str, digest: str) -> Target | None:
     """Return the frozen target with this digest, of a schedule or job; None if no stored bytes fit that digest."""
-    (encoded,) = db.execute(_TARGET, (schedule_id, digest)).fetchone()
-    return None if encoded is None or digest_of(encoded) != digest else decode_target(encoded)
+    (encoded,) = db.execute(_TARGET, {"schedule_id": schedule_id, "digest": digest}).fetchone()
+    if encoded is None:
+        return None
+    try:
+        found = decode_target(encoded)
+    except msgspec.DecodeError, UnicodeDecodeError:
+        return None
+    # The bytes are the canonical ones unless a dictionary in the arguments is not sorted.
+    return found if digest_of(encoded) == digest or target_digest(found) == digest else None
 
 
 def pools(db: sqlite3.Connection) -> list[Pool]:

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.records import (
     SkipRange,
 )
 from fencepost.runner.checkpoint.tables.batch_writes import TableWriter
-from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.checkpoint.tables.schedules.spec_column import decode_spec
 from fencepost.worker import protocol
 
 ATTEMPT_COLUMNS: Final = ", ".join(f"attempts.{field.encode_name}" for field in fields(Attempt))
@@ -39,8 +39,7 @@ SCHEDULE_COLUMNS: Final = (
     " once_history, pruned_manual_ms, omitted, moves, applied_with"
 )
 
-_spec_decoder = msgspec.json.Decoder(ScheduleSpec)
-_spec = lru_cache(maxsize=4_096)(_spec_decoder.decode)  # an owner reads a schedule for each of its runs
+_spec = lru_cache(maxsize=4_096)(decode_spec)  # an owner reads a schedule for each of its runs
 
 ENDPOINT_COLUMNS: Final = ", ".join(field.encode_name for field in fields(Endpoint) if field.name != "held")
 _endpoint_spec = lru_cache(maxsize=4_096)(msgspec.json.Decoder(protocol.Endpoint).decode)
@@ -54,7 +53,7 @@ def schedule_of(row: Sequence[Any]) -> Schedule:
 
 def listed_schedule_of(row: Sequence[Any]) -> Schedule:
     """Like `schedule_of`, but bypass the cache of definitions, from which a long list would evict the busy ones."""
-    return Schedule(_spec_decoder.decode(row[0]), row[1], bool(row[2]), *row[3:])
+    return Schedule(decode_spec(row[0]), row[1], bool(row[2]), *row[3:])
 
 
 def endpoint_of(row: Sequence[Any]) -> Endpoint:

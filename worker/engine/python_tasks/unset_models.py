@@ -50,7 +50,16 @@ def convert_with_unset(convert: Callable[[object], object], value: object, unset
         # pydantic dumps an extra field even with `exclude_unset`, so an undeclared one cannot be kept as unset.
         for name in (model.__pydantic_extra__ or {}).keys() - names:
             del model.__pydantic_extra__[name]
+        _restore_order_of_defaults(model)
     return converted
+
+
+def _restore_order_of_defaults(model: Any) -> None:
+    """Replace unset fields with the model's own equal defaults. A stored default has its dictionaries sorted."""
+    for name, declared in type(model).model_fields.items():
+        is_container = isinstance(declared.default, dict | list | tuple)
+        if is_container and name not in model.model_fields_set and vars(model).get(name) == declared.default:
+            vars(model)[name] = declared.get_default()
 
 
 def _with_computed_as_leaves(unset: Any) -> Any:

@@ -10,18 +10,26 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.client.application.encoding.values import Encoded, Key, encode, flatten, to_json, without_unset
+from fencepost.client.application.encoding.values import (
+    Encoded,
+    Key,
+    encode,
+    flatten,
+    in_given_order,
+    to_json,
+    without_unset,
+)
 from fencepost.worker.protocol.unset_fields import OMIT, SEND, contains_null, without_fields
 
 MAX_MARKED_BYTES: Final = 63 * 1024
 """The limit on a target, less room for the keys that a voter adds."""
 
 
-def with_unset_fields(call: Mapping[str, Any], *, allow_null: bool) -> dict[str, object]:
+def with_unset_fields(call: Mapping[str, Any], *, allow_null: bool) -> dict[str, Any]:
     """Return a call with `unset` or `defaults`, given the result of `encode_arguments` as its `args`.
 
     Args:
-        allow_null: false for a schedule, whose `args` cannot hold null.
+        allow_null: false for a schedule, which keeps unset nulls out of `args` so that its digest stays the same.
     """
     partly_set = {name: each for name, each in call["args"].items() if _has_unset_fields(each)}
     if not partly_set:
@@ -65,7 +73,7 @@ def _with_marks(call: Mapping[str, Any], partly_set: Mapping[str, Encoded], *, a
         # A schedule keeps the leaf that 0.5 wrote: the record of a one-shot that ran names its call by digest.
         leaf = OMIT if argument.has_same_defaults else SEND
         unset[name] = _mark(argument.flat, leaf, allow_null=False)
-        whole = msgspec.json.decode(encode(argument.flat))
+        whole = msgspec.json.decode(encode(in_given_order(argument.flat)))
         stored = without_fields(whole, unset[name], lambda _, each: each not in {OMIT, SEND})
         args[name] = replace(argument, flat=flatten(stored))
     return {**call, "args": args, "unset": unset}

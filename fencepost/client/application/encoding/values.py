@@ -4,13 +4,13 @@ import json
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, field, fields, is_dataclass, replace
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
 from pathlib import PurePath
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -33,18 +33,21 @@ _BASE_CLASSES: Final[tuple[tuple[type, Callable[[Any], object]], ...]] = (
 """Each with a function that copies an instance of a subclass."""
 
 
-class Key(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Key:
     """A dictionary key, with the text that JSON has for it.
 
     Attributes:
         is_unset: it is a model's field that holds its constant default.
         is_computed: it is an unset field whose value a factory made. That value is stored and compared as if it were set.
+        position: its place in the caller's dictionary. `flatten` sorts keys, and `in_given_order` undoes that.
     """
 
     text: str
     value: object
     is_unset: bool = False
     is_computed: bool = False
+    position: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -67,7 +70,7 @@ class Encoded:
 
 
 def to_json(value: object) -> str:
-    """Return compact JSON that does not depend on the order of a dictionary or set.
+    """Return compact JSON that does not depend on the order of a set or, without `keeping_order`, of a dictionary.
 
     Raises:
         TypeError: a value has no JSON form.
@@ -121,7 +124,7 @@ def flatten(value: object, override: Callable[[object], object] = lambda _: NotI
 def _flatten_container(value: object, inner: Callable[[object], object]) -> object:
     """Flatten a collection or dataclass, using `inner` for its members. msgspec flattens anything else."""
     if isinstance(value, Mapping):
-        keyed = {_flatten_key(key, inner): inner(member) for key, member in value.items()}
+        keyed = {_flatten_key(key, inner, n): inner(member) for n, (key, member) in enumerate(value.items())}
         if len({key.text for key in keyed}) < len(keyed):
             raise ValueError("two keys of a dictionary are the same in JSON, like 1 and '1'; use keys of one type")
         return dict(sorted(keyed.items(), key=lambda item: item[0].text))
@@ -136,11 +139,8 @@ def _flatten_container(value: object, inner: Callable[[object], object]) -> obje
 
 
 def _flatten_with_msgspec(value: object) -> object:
-    return _with_keys(
-        msgspec.to_builtins(
-            value, str_keys=True, order="deterministic", builtin_types=_SPELLED_MANY_WAYS, enc_hook=_encode_other
-        )
-    )
+    dump = partial(msgspec.to_builtins, value, str_keys=True, builtin_types=_SPELLED_MANY_WAYS, enc_hook=_encode_other)
+    return _with_keys(dump(order="deterministic"), dump())  # msgspec cannot sort sets without sorting dictionaries
 
 
 def _field_value(record: object, name: str) -> object:
@@ -167,10 +167,36 @@ def _omit_sentinels(value: Any) -> object:  # noqa: ANN401 - an argument can be 
     return copied
 
 
-def _with_keys(plain: object) -> object:
+def _with_keys(plain: object, unsorted: object) -> object:
+    """Flatten a sorted dump, with the positions of the unsorted one. The members of their sets do not correspond."""
     if isinstance(plain, dict):
-        return {Key(_key_text(key), _to_base_class(key)): _with_keys(each) for key, each in plain.items()}
-    return list(map(_with_keys, plain)) if isinstance(plain, list | tuple) else plain
+        given = unsorted if isinstance(unsorted, dict) and unsorted.keys() == plain.keys() else plain
+        positions = {key: n for n, key in enumerate(given)}
+        return {
+            Key(_key_text(key), _to_base_class(key), position=positions[key]): _with_keys(each, given[key])
+            for key, each in plain.items()
+        }
+    if isinstance(plain, list | tuple):
+        members = unsorted if isinstance(unsorted, list | tuple) and len(unsorted) == len(plain) else plain
+        return list(map(_with_keys, plain, members, strict=True))
+    return plain
+
+
+def in_given_order(flat: object) -> object:
+    """Return a result of `flatten` with each dictionary in the order that the caller gave it."""
+    if isinstance(flat, dict):
+        return {key: in_given_order(flat[key]) for key in sorted(flat, key=lambda key: key.position)}
+    return list(map(in_given_order, flat)) if isinstance(flat, list) else flat
+
+
+def keeping_order(argument: object) -> object:
+    """Return a task's argument such that `to_json` keeps the order of its dictionaries."""
+    if isinstance(argument, Encoded):
+        return replace(argument, flat=in_given_order(argument.flat))
+    try:
+        return argument if type(argument) in SCALARS else Encoded(argument, in_given_order(flatten(argument)))
+    except RecursionError:
+        raise ValueError("a value contains itself or is nested too deeply") from None
 
 
 def _flatten_set(members: Iterable[Any], inner: Callable[[object], object]) -> list[object]:
@@ -188,7 +214,7 @@ def mark_unset(whole: object, set_fields: object) -> object:
     if not (isinstance(whole, dict) and isinstance(set_fields, dict)):
         return whole
     return {
-        key._replace(is_unset=key not in set_fields): mark_unset(each, set_fields.get(key))
+        replace(key, is_unset=key not in set_fields): mark_unset(each, set_fields.get(key))
         for key, each in whole.items()
     }
 
@@ -205,7 +231,7 @@ def mark_computed(whole: object, others: object) -> object:
         if key.is_unset or key.text in by_text:
             marked[key] = mark_computed(each, by_text.get(key.text))
         else:
-            marked[key._replace(is_computed=True)] = each
+            marked[replace(key, is_computed=True)] = each
     return marked
 
 
@@ -281,11 +307,11 @@ def _encode_other(value: object) -> object:
     )
 
 
-def _flatten_key(key: object, inner: Callable[[object], object]) -> Key:
+def _flatten_key(key: object, inner: Callable[[object], object], position: int) -> Key:
     if type(key) is str:
-        return Key(key, key)
+        return Key(key, key, position=position)
     text = _key_text(inner(key) if isinstance(key, bytes) else key)
-    return Key(text, _to_base_class(key))
+    return Key(text, _to_base_class(key), position=position)
 
 
 def _key_text(key: object) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.runs.new_run import has_definition, redefine_run
+from fencepost.runner.checkpoint.apply.schedules.write_schedules import store_order
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -57,6 +58,7 @@ def adopt_definition(commit: Commit, run: Run, schedule: Schedule, target: Targe
     """Give a Pending run its schedule's settings and its `current_target`, and audit that."""
     encoded = target_bytes(target)
     payloads.store(commit.tables, digest_of(encoded), encoded)
+    store_order(commit, commit.tables, run.schedule_id, target)
     redefine_run(commit, run, schedule, digest_of(encoded))
     commit.db.execute("UPDATE runs SET revision = ? WHERE run_id = ?", (commit.revision, run.run_id))
     commit.mark_changed(f"run:{run.run_id}")

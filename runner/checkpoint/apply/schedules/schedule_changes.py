@@ -323,6 +323,7 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     if values:
         run = msgspec.structs.replace(run, digest=digest_of(target))
         store(commit.tables, run.digest, target)
+        write_schedules.store_order(commit, commit.tables, run.schedule_id, bind_values(schedule.spec.target, values))
         fact = msgspec.structs.replace(fact or Fact("params"), params=values)
     insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, fact=fact))
     detail: dict[str, Any] = {"run_id": run.run_id, "state": run.state.value, "reason": run.reason}
@@ -397,7 +398,8 @@ def _build_edit(
     found: Deployment,
 ) -> Edit:
     """Compare a definition with its row."""
-    keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
+    exact, ordered = commit.has(Feature.EXACT_EDITS), commit.has(Feature.ORDERED_ARGUMENTS)
+    keys = [] if stored is None else changed_keys(stored.spec, spec, exact=exact, ordered=ordered)
     source, applied_with = owner_after(op, stored, source)
     if stored is not None and _may_keep_upstream(commit, stored, spec):
         stored = upstreams.row_to_compare(stored, spec, renames)

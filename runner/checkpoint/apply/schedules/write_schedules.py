@@ -28,10 +28,12 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import payloads, queries
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
+from fencepost.runner.checkpoint.tables.schedules.spec_column import encode_spec
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, AppliedBy, FullName, ScheduleSpec
-from fencepost.worker.protocol import CommandTarget
+from fencepost.worker.protocol import CommandTarget, Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import digest_of
 
 NO_TARGET: Final = CommandTarget(argv=("",))
@@ -74,8 +76,6 @@ _PRUNE: Final = (
     f" overdue_ms = NULL, definition_revision = column4, revision = column4{_FROM_ROWS}"
 )
 _NOTIFY_AGAIN: Final = "UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'"
-
-_encoder = msgspec.json.Encoder(order="deterministic")
 
 
 class Edit(Struct, frozen=True, gc=False):
@@ -148,6 +148,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
             handover = record_handover(commit, db, known, spec)
         digest = digest_of(edit.target)
         rows.append(_row(commit, db, spec, edit, digest, handover))
+        store_order(commit, db, spec.schedule_id, default_target(spec))
         if stored is None or stored.digest != digest:
             targets[digest] = edit.target
             replaced += () if stored is None else (stored.digest,)
@@ -175,12 +176,22 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
     return outcomes
 
 
+def store_order(commit: Commit, db: sqlite3.Connection, schedule_id: str, target: Target) -> None:
+    """Keep the order of the dictionaries in a schedule's target. The caller stores the target itself."""
+    if isinstance(target, TaskTarget) and commit.has(Feature.ORDERED_ARGUMENTS):
+        payloads.store_order(db, schedule_id, target)
+
+
+def _encode(commit: Commit, spec: ScheduleSpec) -> bytes:
+    return encode_spec(spec, ordered=commit.has(Feature.ORDERED_ARGUMENTS))
+
+
 def put_required_defaults(commit: Commit, defaults: Mapping[str, bool]) -> None:
     """Store the `required_by_default` of schedules, given by ID. Their runs and skips keep their marks."""
     values = []
     for row in schedule_lists.by_id(commit.tables, list(defaults)):
         spec = msgspec.structs.replace(row.spec, required_by_default=defaults[row.schedule_id] or msgspec.UNSET)
-        values.append((row.schedule_id, _encoder.encode(spec), commit.revision))
+        values.append((row.schedule_id, _encode(commit, spec), commit.revision))
         commit.mark_changed(f"schedule:{row.schedule_id}")
     _write_in_batches(commit, _PUT_SPEC, values)
 
@@ -228,7 +239,7 @@ def _row(
     enabled, resume_ms = pause_after(spec, stored, commit.now_ms)
     expected = notifications.expect_deadline(spec, healthy_ms, enabled=enabled)
     return (
-        *(spec.schedule_id, spec.namespace, enabled, resume_ms, spec.name, _encoder.encode(spec), digest),
+        *(spec.schedule_id, spec.namespace, enabled, resume_ms, spec.name, _encode(commit, spec), digest),
         *(overlap.concurrency_limit(spec), listens_of(spec), *expected.values(), commit.revision, commit.revision),
         *first_watermark.planning_start(spec, stored, commit.head, commit.version),
         *edit.labels,
@@ -266,7 +277,7 @@ def pause_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> tup
 def tombstone_spec(spec: ScheduleSpec) -> bytes:
     """Return the `spec` column of a deleted schedule."""
     bare = msgspec.structs.replace(spec, target=NO_TARGET, exclude=(), calendars=(), params=msgspec.UNSET)
-    return _encoder.encode(bare)
+    return encode_spec(bare, ordered=False)
 
 
 def audit_deletion(commit: Commit, row: Schedule, principal: str, reason: str | None = None) -> None:
