@@ -1,25 +1,24 @@
 """Decides whether a task's first parameter is the run or one of its arguments.
 
-Up to release 0.3 it was always the run, under any name. Such tasks must keep receiving it, and an existing function must
-not receive it by accident. Where the signature allows both readings, a warning names the one that applies.
+It is the run if it is annotated so, or has no annotation and one of `_RUN_NAMES`. Releases up to 0.12.0 also passed the
+run to other first parameters, and the calls that they stored have no argument for those. Such a parameter is therefore
+required even if it has a default, so that those calls wait instead of running without the run, or with shifted arguments.
 """
 
 import inspect
 import re
 from annotationlib import Format, call_evaluate_function
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeAliasType, TypeVar
 
+from fencepost.worker.protocol.task_form import describe_run_annotation
 from fencepost.worker.task import Function, Run
 from fencepost.worker.task_annotations import Namespace, evaluate, normalize, require_imports, union_members
-from fencepost.worker.task_logger import task_logger
 from fencepost.worker.unpatched_dates import real_date_classes, unpatched_globals
 
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _POSITIONAL: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
-_RUN_NAMES: Final = frozenset({"run", ""})
-"""Without surrounding underscores."""
-_CONTEXT_NAMES: Final = frozenset({"context", "ctx", "r"})
+_RUN_NAMES: Final = frozenset({"run", "_run", "_"})
 _RUN_TEXT: Final = re.compile(r"(^|Optional\[|Annotated\[|\| *)['\"]?(\w+\.)*Run\b")
 
 
@@ -28,41 +27,42 @@ class TaskParameters(NamedTuple):
 
     Attributes:
         arguments: the parameters other than the run and `**kwargs`, which stays empty.
-        ambiguity: if the first parameter could be either, how it is treated and how to say which; otherwise empty.
+        former_run: the name of the first argument, if release 0.12.0 passed it the run. Every call must give it a value.
     """
 
     takes_run: bool
     arguments: list[inspect.Parameter]
-    ambiguity: str
+    former_run: str | None
 
 
 def task_parameters(name: str, function: Function) -> TaskParameters:
-    """Read a task's parameters, and log any ambiguity once.
+    """Read a task's parameters.
 
     Raises TypeError if the run is not the first parameter, or an argument cannot be passed by name. Raises
     AnnotationImportError if the type of the first parameter cannot be imported.
     """
     parameters = declared_parameters(name, function)
     namespace = function_namespace(function)
-    takes_run, ambiguity = False, ""
+    takes_run, former_run = False, None
     if parameters and parameters[0].kind in _POSITIONAL:
-        require_parameter_imports(name, parameters[0], namespace)
-        takes_run, ambiguity = _classify_first(parameters[0], _is_annotated_run(parameters[0], namespace))
+        first = parameters[0]
+        require_parameter_imports(name, first, namespace)
+        is_annotated_run = _is_annotated_run(first, namespace)
+        takes_run = first.name in _RUN_NAMES if first.annotation is first.empty else bool(is_annotated_run)
+        if not takes_run and _was_run(first, has_other_type=is_annotated_run is False):
+            former_run = first.name
     arguments = [each for each in parameters[takes_run:] if each.kind is not each.VAR_KEYWORD]
     for each in arguments:
         if each.kind not in _NAMED:
-            raise TypeError(
-                f"task {name}: parameter {each.name} is {each.kind.description}; use named parameters, and"
-                " functools.wraps in decorators"
-            )
+            fix = "use named parameters, and functools.wraps in decorators"
+            fix += f"; {describe_run_annotation(each.name)}" if each.name == former_run else ""
+            raise TypeError(f"task {name}: parameter {each.name} is {each.kind.description}; {fix}")
         if not takes_run and _is_annotated_run(each, namespace):
             raise TypeError(
                 f"task {name}: the run is passed first and without a name, so {each.name} cannot receive it; make it"
                 " the first parameter, or call fencepost.current_run()"
             )
-    if ambiguity:
-        _warn_once(name, ambiguity)
-    return TaskParameters(takes_run, arguments, ambiguity)
+    return TaskParameters(takes_run, arguments, former_run)
 
 
 def declared_parameters(name: str, function: Function) -> list[inspect.Parameter]:
@@ -100,21 +100,13 @@ def unwrap_function(function: Function) -> Function:
     return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]  # the class is not instantiated
 
 
-def _classify_first(first: inspect.Parameter, is_annotated_run: bool | None) -> tuple[bool, str]:  # noqa: FBT001 - a fact
-    """Return whether the first parameter receives the run, and a warning if the signature leaves that in doubt."""
-    name, word = first.name, first.name.strip("_")
-    is_required = first.default is first.empty
-    looks_like_argument = is_annotated_run is False or not (is_required or first.default is None)
-    if is_annotated_run or (word in _RUN_NAMES and not looks_like_argument):
-        return True, ""
-    if word in _RUN_NAMES:
-        return True, f"{name} receives the fencepost.Run because of its name; annotate it so, or rename it"
-    if looks_like_argument:
-        return False, ""
-    takes_run = is_required or word in _CONTEXT_NAMES
-    treatment = "receives the fencepost.Run" if takes_run else "is an argument, and does not receive the fencepost.Run"
-    fix = f"write `{name}: fencepost.Run` for the run, or the argument's own type, such as `{name}: int`"
-    return takes_run, f"its first parameter {name} {treatment}; {fix}"
+def _was_run(first: inspect.Parameter, *, has_other_type: bool) -> bool:
+    """Return whether release 0.12.0 guessed that a first parameter receives the run."""
+    word = first.name.strip("_")
+    if word in {"run", ""}:
+        return True
+    is_context = first.default is None and word in {"context", "ctx", "r"}
+    return not has_other_type and (first.default is first.empty or is_context)
 
 
 def _is_annotated_run(parameter: inspect.Parameter, namespace: Namespace) -> bool | None:
@@ -149,8 +141,3 @@ def _may_describe_run(kind: Any) -> bool:  # noqa: ANN401 - an annotation
     if not getattr(kind, "_is_protocol", False):
         return False
     return any(not each.startswith("_") and hasattr(Run, each) for each in (*vars(kind), *kind.__annotations__))
-
-
-@cache
-def _warn_once(task: str, ambiguity: str) -> None:
-    task_logger().warning("task %s: %s", task, ambiguity)

@@ -1641,6 +1641,9 @@ components:
         text_bytes:
           description: the worker reads bytes in this parameter from UTF-8 text, so it would not decode Base64.
           type: boolean
+        was_run:
+          description: release 0.12.0 passed the `Run` to this parameter, so a call that lacks it may expect that.
+          type: boolean
     PermitRequest:
       description: Ask for the one permit of an attempt, after it was reserved durably under `reservation`.
       type: object

@@ -30,6 +30,7 @@ from fencepost.runner.management.forms.schedules import body_of
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
 lazy from fencepost.client.application.declared_schedules import declared_entries
+lazy from fencepost.process.code_checks import call_warnings
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 
@@ -77,6 +78,8 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
 def _load_and_note(arguments: Namespace, shell: Shell) -> bytes:
     """Return the definitions as JSON, after printing the notes that the cluster cannot give."""
     body = load_sources(arguments.file, arguments.tasks, allow_empty=bool(arguments.namespace))
+    for warning in call_warnings(body) if arguments.tasks else ():
+        shell.warn(f"warning: {warning}")
     _print_notes(notes_on_sources(body, arguments.tasks), shell)
     if arguments.set:  # the names of its files may then vary, even between the tries of one key
         body = msgspec.structs.replace(body, sources=msgspec.UNSET)

@@ -28,6 +28,11 @@ def code_warnings(body: ApplyBody) -> Iterator[str]:
     """Yield the likely mistakes in the imported tasks, and in the schedules that call them."""
     for task in registered():
         yield from task_warnings(task)
+    yield from call_warnings(body)
+
+
+def call_warnings(body: ApplyBody) -> Iterator[str]:
+    """Yield the likely mistakes in the schedules that call imported tasks. Connected workers may run other code."""
     for name, call, error in _check_calls(body, signatures(registered())):
         if error:
             yield f"{name}: task {call.task} does not take these arguments: {error}"

@@ -14,7 +14,7 @@ from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, has_closed_type, json_type
 from fencepost.worker.protocol.shared_defaults import unset_tree
-from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm
+from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm, describe_run_annotation
 
 _MAX_LISTED: Final = 5
 _NAME: Final = re.compile(r"\w{1,64}", re.ASCII)
@@ -114,7 +114,8 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
             yield f"args.{_plain_words([name], _NAME)}: {_NOT_DECODED}"
     for name, parameter in known.items():
         if parameter.required and name not in call.args:
-            yield f"args.{_plain_words([name], _NAME)} is missing"
+            word = _plain_words([name], _NAME)
+            yield f"args.{word} is missing" + (f" ({describe_run_annotation(word)})" if parameter.was_run else "")
     for path in fit_arguments(call.args, task, unset_tree(call)).unknown_paths if has_closed_type(task) else ():
         yield _describe_unknown_field(path)
 

@@ -71,6 +71,7 @@ class Parameter(Struct, frozen=True):
             reveal unknown fields, and decide between versions of a task.
         coerces: the worker may also accept values of other JSON types than `types` lists.
         text_bytes: the worker reads bytes in this parameter from UTF-8 text, so it would not decode Base64.
+        was_run: release 0.12.0 passed the `Run` to this parameter, so a call that lacks it may expect that.
     """
 
     name: Name
@@ -80,10 +81,16 @@ class Parameter(Struct, frozen=True):
     types: Annotated[tuple[Alternatives, ...], Meta(max_length=MAX_TYPES)] = ()
     coerces: bool = False
     text_bytes: bool | UnsetType = UNSET
+    was_run: bool | UnsetType = UNSET
 
     @property
     def is_settable(self) -> bool:
         return self.shapes != ()
+
+
+def describe_run_annotation(parameter: str) -> str:
+    """Return the fix for a call that lacks a parameter with `was_run`."""
+    return f"if {parameter} is for the Run, annotate it as `{parameter}: fencepost.Run`"
 
 
 class TaskForm(Struct, frozen=True, cache_hash=True):

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Concatenate, overload
 
+from fencepost.worker.protocol.task_form import describe_run_annotation
 from fencepost.worker.run_parameter import function_namespace, require_parameter_imports, task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
 from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
@@ -43,8 +44,10 @@ def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
     try:
         bound = inspect.Signature(parameters.arguments).bind(*args, **kwargs)
     except TypeError as error:
-        reason = "; ".join(filter(None, (str(error), parameters.ambiguity)))
-        raise TypeError(f"invalid call of task {name}: {reason}") from None
+        fix = f"; {describe_run_annotation(parameters.former_run)}" if parameters.former_run else ""
+        raise TypeError(f"invalid call of task {name}: {error}{fix}") from None
+    if (former_run := parameters.former_run) and former_run not in bound.arguments:
+        raise TypeError(f"invalid call of task {name}: pass {former_run}; {describe_run_annotation(former_run)}")
     sent = {}
     for key, value in bound.arguments.items():
         parameter = bound.signature.parameters[key]

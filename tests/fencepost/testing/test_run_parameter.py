@@ -1,15 +1,19 @@
 """Which first parameters receive the run, and `current_run`."""
 
 import asyncio
+import re
 from typing import Annotated, Any, Protocol
 
 import pytest
 
 import fencepost
 from fencepost import Run
-from fencepost.worker import run_parameter
+from fencepost.models.definitions import ApplyBody, ScheduleBody
+from fencepost.process.code_checks import call_warnings
+from fencepost.runner.workers.task_fit import first_argument_error
 from fencepost.worker.engine.python_tasks.signature import signatures
 from fencepost.worker.errors import Unfit
+from fencepost.worker.protocol import TaskTarget
 
 ALIASES = """
 KEEP = sentinel("KEEP")
@@ -25,11 +29,6 @@ class HasKey(Protocol):
     idempotency_key: str
 
 
-@pytest.fixture(autouse=True)
-def _warn_again():
-    run_parameter._warn_once.cache_clear()
-
-
 def define(parameters):
     """Register a task that records the value of its first parameter."""
     scope = {"Run": Run, "Any": Any, "Annotated": Annotated, "HasKey": HasKey, "Alias": Run, "seen": []}
@@ -39,38 +38,62 @@ def define(parameters):
 
 
 @pytest.mark.parametrize(
-    ("parameters", "expected", "warns"),
+    ("parameters", "expected"),
     [
-        *((each, Run, False) for each in ("run", "_", "_run, /", "run=None", "run: Any", "run: 'Absent'")),
-        *((f"job: {each}", Run, False) for each in ("Run", "'Alias'", "'absent.Run'", "Annotated[Run, 1]")),
-        ("job: Run | None = None", Run, False),
-        *((f"job: {each}", Run, False) for each in ("Job", "Maybe[Run]", "'OptionalJob'", "TypingOnly", "Job | KEEP")),
-        ("since: Maybe[str] = None", None, False),
-        ("since: Anything = None", None, False),
-        *((each, Run, True) for each in ("job", "job: Any", "job: HasKey", "ctx=None", "run: int", "run=False")),
-        ("everything=False", False, False),
-        ("everything: bool = False", False, False),
-        ("since: str | None = None", None, False),
-        ("*, days=3", 3, False),
-        ("since=None", None, True),
+        *((each, Run) for each in ("run", "_", "_run, /", "run=None", "job: Run | None = None")),
+        *((f"job: {each}", Run) for each in ("Run", "'Alias'", "'absent.Run'", "Annotated[Run, 1]")),
+        *((f"job: {each}", Run) for each in ("Job", "Maybe[Run]", "'OptionalJob'", "TypingOnly", "Job | KEEP")),
+        *((f"since: {each} = None", None) for each in ("Maybe[str]", "Anything", "str | None")),
+        ("context: dict | None = None", None),
+        ("everything=False", False),
+        ("*, days=3", 3),
+        ("since=None", None),
     ],
 )
-def test_the_first_parameter_receives_the_run_or_its_default(parameters, expected, warns, caplog):
+def test_the_first_parameter_receives_the_run_or_its_default(parameters, expected, caplog):
     work, seen = define(parameters)
     assert fencepost.testing.Client().submit(fencepost.call(work), namespace="a", id="b").wait().state == "Succeeded"
     assert [Run if isinstance(each, Run) else each for each in seen] == [expected]
-    assert len([each for each in caplog.messages if "fencepost.Run" in each]) == warns
+    assert not caplog.messages
 
 
-def test_a_typed_first_parameter_is_an_argument():
-    work, seen = define("order: int")
+@pytest.mark.parametrize("parameters", ["order: int", "order", "order, amount=None", "run: int", "ctx=None"])
+def test_any_other_first_parameter_is_an_argument(parameters):
+    work, seen = define(parameters)
     fencepost.testing.Client().submit(fencepost.call(work, 42), namespace="a", id="b").wait()
     assert seen == [42]
 
 
-def test_a_value_for_an_untyped_first_parameter_is_refused_with_the_fix():
-    with pytest.raises(TypeError, match=r"order receives the fencepost\.Run; .* such as `order: int`"):
-        fencepost.call(define("order")[0], 42)
+@pytest.mark.parametrize(
+    "first", ["job", "job: Any", "job: HasKey", "ctx=None", "r: HasKey = None", "run: Any = None", "run: int = 1"]
+)
+def test_stored_work_that_expects_the_run_waits_until_the_parameter_is_annotated(first):
+    client, name = fencepost.testing.Client(), re.match(r"\w+", first)[0]
+    job = client.submit("work", args={"amount": 42}, namespace="a", id="b")
+    client.put_schedule("a/daily", task="work", every="1h")
+    work, seen = define(f"{first}, amount=None")
+    client.advance("1h")
+    runs = list(client.runs(namespace="a"))
+    assert (seen, job.status().state, {each.state for each in runs}) == ([], "Pending", {"Pending"})
+
+    fix = f"`{name}: fencepost.Run`"
+    form = signatures({"work": work})["work"].form
+    assert fix in first_argument_error(TaskTarget("work"), form)
+    (warning,) = call_warnings(
+        ApplyBody(schedules=[ScheduleBody(namespace="a", name="daily", every_s=60, call=TaskTarget("work"))])
+    )
+    assert fix in warning
+    with pytest.raises(TypeError, match=fix):
+        fencepost.call(work, amount=42)
+
+    _, seen = define(f"{name}: Run, amount=None")
+    client.advance(60)
+    assert [type(each) for each in seen] == [Run, Run]
+
+
+def test_a_positional_only_parameter_is_refused_with_the_annotation():
+    with pytest.raises(Unfit, match=r"`job: fencepost\.Run`"):
+        signatures({"work": define("job, /")[0]})
 
 
 @pytest.mark.parametrize(

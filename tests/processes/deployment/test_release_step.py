@@ -57,6 +57,7 @@ def test_schedules_and_workers_can_be_deployed_in_either_order(tmp_path):
 
         mistaken = cluster.call("apply", "--set", "shop", "--tasks", release("typo", "report", "quarter", "qarter"))
         assert (mistaken.returncode, "no parameter 'qarter'" in mistaken.stderr) == (1, True)
+        assert "task report does not take these arguments" in mistaken.stderr
         early = cluster.call("apply", "--set", "shop", "--tasks", release("v2", "report", "quarter"))
         assert (early.returncode, "no parameter 'quarter'" in early.stdout + early.stderr) == (0, True)
         start_worker("v2")

@@ -21,7 +21,7 @@ from fencepost.worker.engine.python_tasks.task_result import describe_exception,
 from fencepost.worker.engine.python_tasks.unset_models import convert_with_unset
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
-from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm
+from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm, describe_run_annotation
 from fencepost.worker.protocol.unset_fields import Tree, with_all_fields
 from fencepost.worker.run_parameter import (
     function_namespace,
@@ -92,7 +92,8 @@ class Signature:
         """
         for each in self.form.parameters:
             if each.required and each.name not in args:
-                raise BadArguments(f"missing argument `{each.name}`")
+                fix = f"; {describe_run_annotation(each.name)}" if each.was_run else ""
+                raise BadArguments(f"missing argument `{each.name}`{fix}")
             if each.name in args and not each.is_settable:
                 raise BadArguments(f"argument `{each.name}`: {UNSUPPORTED_TYPE}")
         if unknown := fit_arguments(args, self._full_form, unset).unknown_paths:
@@ -166,7 +167,10 @@ def _build_signature(name: str, function: Function) -> Signature:
     except TypeError as error:
         raise Unfit(str(error)) from error
     namespace = function_namespace(declared)
-    inspected = [_inspect_parameter(name, each, declared, namespace) for each in parameters.arguments]
+    inspected = [
+        _inspect_parameter(name, each, declared, namespace, was_run=each.name == parameters.former_run)
+        for each in parameters.arguments
+    ]
     described = tuple(each.form for each in inspected)
     form = _build_form(name, tuple(map(within_limits, described)))
 
@@ -191,7 +195,7 @@ def _build_signature(name: str, function: Function) -> Signature:
 
 
 def _inspect_parameter(
-    task: str, parameter: inspect.Parameter, function: Function, namespace: Namespace
+    task: str, parameter: inspect.Parameter, function: Function, namespace: Namespace, *, was_run: bool
 ) -> _InspectedParameter:
     """Describe a parameter and build its decoder; raise `Unfit` if it needs a value that JSON cannot supply."""
     annotation = _evaluate_annotation(task, parameter, namespace)
@@ -205,6 +209,8 @@ def _inspect_parameter(
     try:
         decoder = build_decoder(annotation, function)
     except Exception as error:
+        if was_run:  # its calls wait, and the other tasks can run
+            return _InspectedParameter(Parameter(parameter.name, shapes=(), was_run=True))
         has_plain_default = not required and default_factory is None
         if has_plain_default:  # such as an injected session: the task can run, but no caller can set this parameter
             return _InspectedParameter(Parameter(parameter.name, shapes=(), required=False))
@@ -213,6 +219,8 @@ def _inspect_parameter(
             f" read from JSON ({describe_exception(error)}); change the type or give it a default"
         ) from error
     form = describe_parameter(parameter.name, decoder.schema, required=required, coerces=decoder.is_pydantic)
+    if was_run:
+        form = msgspec.structs.replace(form, required=True, was_run=True)
     return _InspectedParameter(form, decoder, default_factory)
 
 

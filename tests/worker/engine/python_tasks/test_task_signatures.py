@@ -157,7 +157,7 @@ async def test_validate_call_runs_its_validators_once(tmp_path):
 
 
 def test_unused_annotations_and_injected_defaults_are_ignored(caplog):
-    def work(run: "Absent", folder: Path = Path("x"), done: threading.Event | None = None) -> "Absent": ...  # noqa: F821
+    def work(run: "absent.Run", folder: Path = Path("x"), done: threading.Event | None = None) -> "Absent": ...  # noqa: F821
 
     assert signatures({"work": work})["work"].form.parameters == (
         Parameter("folder", ("string",), required=False),
@@ -167,7 +167,7 @@ def test_unused_annotations_and_injected_defaults_are_ignored(caplog):
 
 
 def test_unquoted_typing_only_annotations():
-    def work(run: Absent, day: date, other: Absent): ...  # noqa: F821
+    def work(run: absent.Run, day: date, other: Absent): ...  # noqa: F821
 
     given = {"day": "2026-03-01", "other": 1}
     assert signatures({"work": work})["work"].convert_arguments(given) == {"day": date(2026, 3, 1), "other": 1}
