@@ -26,6 +26,7 @@ from fencepost.config.toml_file import NAME_FORM
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import InputError
 from fencepost.manual import cite
+from fencepost.manual.kubernetes import is_in_pod
 from fencepost.runner.ids import NAME
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, Places
 from fencepost.worker.restart_limits import RestartLimits
@@ -89,7 +90,8 @@ def load_secret_worker(source: SecretSource, environ: Mapping[str, str]) -> Work
     secret, overrides = source.read(WorkerSecret), _parse_overrides(environ)
     certificate = None if secret.certificate is None else secret.certificate.encode()
     host_id = choose_host_id(None, environ, socket.gethostname())
-    data_dir = _choose_data_dir(secret, overrides.data_dir)
+    name = "-".join(filter(None, (secret.name, (secret.cluster_id or "")[-8:])))
+    data_dir = (overrides.data_dir or _default_parent(name, environ)) / name
     return WorkerConfig(
         name=secret.name,
         pools=None if overrides.pools is None else frozenset(overrides.pools),
@@ -108,14 +110,29 @@ def load_secret_worker(source: SecretSource, environ: Mapping[str, str]) -> Work
     )
 
 
-def _choose_data_dir(secret: WorkerSecret, parent: Path | None) -> Path:
-    """Return the directory of this credential and cluster. Other programs may use `parent` too."""
-    if parent is None:
-        try:
-            parent = Path(tempfile.gettempdir()).absolute() / f"fencepost-{os.geteuid()}"
-        except FileNotFoundError:
+def _default_parent(name: str, environ: Mapping[str, str]) -> Path:
+    """Return where to keep the data directory `name`: where it already is, or else where it survives a reboot."""
+    lasting = _lasting_folder(environ)
+    try:
+        temporary = Path(tempfile.gettempdir()).absolute() / f"fencepost-{os.geteuid()}"
+    except FileNotFoundError:
+        if lasting is None:
             raise Unfit(f"no temporary directory is writable; set {DATA_VARIABLE} to a writable directory") from None
-    return parent / "-".join(filter(None, (secret.name, (secret.cluster_id or "")[-8:])))
+        return lasting
+    return temporary if lasting is None or (temporary / name).exists() else lasting
+
+
+def _lasting_folder(environ: Mapping[str, str]) -> Path | None:
+    """Return a folder in the service's state directory or the user's own home, or None.
+
+    A pod has none, because its home does not survive a restart of the container, as its volume at `/tmp` does. The
+    name has the host's, because hosts can share a home.
+    """
+    if state := environ.get("STATE_DIRECTORY"):
+        return Path(state.partition(":")[0], "fencepost")
+    home = Path(environ.get("HOME", ""))
+    is_own = home.is_absolute() and os.access(home, os.W_OK) and home.stat().st_uid == os.geteuid()
+    return home / ".local/state" / f"fencepost-{socket.gethostname()}" if is_own and not is_in_pod() else None
 
 
 @cache

@@ -219,8 +219,7 @@ def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):
     wait_for("the task", (app.folder / "waiting").exists)
     old.terminate()
     assert old.wait(HANG_S) == 0
-    shutil.rmtree(app.temporary)
-    app.temporary.mkdir()
+    shutil.rmtree(app.state)
     (app.folder / "wait").unlink()
     app.start_worker(RUN_WORKER, **variables)
     assert attempts_of(app, run, "Succeeded") == ["Failed", "Succeeded"]
@@ -264,7 +263,7 @@ def test_no_process_of_a_task_inherits_a_secret_but_each_can_submit(app, name, l
     assert any("fencepost-task-server" in each for each, _ in processes.values())
     seen = [command_line, str(processes), app.log.read_text(), app.cluster.log("node1").read_text()]
     seen += [(app.folder / f"{task}.env").read_text() for task in ("thread", "isolated")]
-    seen += [each.read_text("latin-1") for each in app.temporary.rglob("*") if each.is_file()]
+    seen += [each.read_text("latin-1") for each in (*app.temporary.rglob("*"), *app.state.rglob("*")) if each.is_file()]
     tokens = [WorkerSecret.decode(variables[WORKER], "").token, ClientSecret.decode(variables[CLIENT], "").token]
     for secret in (variables[WORKER][20:60], variables[CLIENT][20:60], *tokens):
         assert secret not in "".join(seen)

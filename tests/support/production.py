@@ -34,6 +34,7 @@ class Application:
     def __init__(self, cluster, folder):
         self.cluster, self.folder, self.processes = cluster, folder, []
         self.log, self.temporary, programs = folder / "log", folder / "tmp", folder / "bin"
+        self.state = folder / ".local" / "state"
         self.temporary.mkdir(parents=True)
         programs.mkdir()
         for name, words in {"python": "", "fencepost": "-m fencepost", "gunicorn": "-m gunicorn"}.items():
@@ -46,6 +47,7 @@ class Application:
             "PYTHONPATH": ":".join([str(ROOT), *inherited]),
             "TMPDIR": str(self.temporary),
             "HOME": str(folder),
+            "KUBERNETES_SERVICE_HOST": "",
         }
 
     def write(self, files):

@@ -38,6 +38,7 @@ SECRET = pack("worker", cluster_id="75f42893-e813-4e9e-b3c4-2be26a33f70b", from_
 @pytest.fixture(autouse=True)
 def temporary_directory(tmp_path, monkeypatch):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
 
 
 def test_a_secret_alone_configures_instances(tmp_path):
@@ -48,6 +49,29 @@ def test_a_secret_alone_configures_instances(tmp_path):
     assert config.data_dir.stat().st_mode & 0o777 == 0o700
     assert TOKEN not in repr(config) + repr(WorkerSecret.decode(SECRET, ""))
     assert SECRET[20:40] not in repr(config)
+
+
+def default_parent(**variables):
+    return configure_worker(
+        None, {WORKER: SECRET} | {name: str(each) for name, each in variables.items()}
+    ).data_dir.parent
+
+
+def test_a_new_ledger_is_kept_where_it_survives_a_reboot(tmp_path):
+    assert default_parent(HOME=tmp_path) == tmp_path / ".local/state" / f"fencepost-{socket.gethostname()}"
+    state = f"{tmp_path}/state:{tmp_path}/other"
+    assert default_parent(HOME=tmp_path, STATE_DIRECTORY=state) == tmp_path / "state/fencepost"
+
+
+def test_a_ledger_in_the_temporary_directory_stays_in_use(tmp_path):
+    (earlier := tmp_path / f"fencepost-{os.geteuid()}" / "shop-6a33f70b").mkdir(parents=True, mode=0o700)
+    assert default_parent(HOME=tmp_path, STATE_DIRECTORY=tmp_path / "state") == earlier.parent
+
+
+@pytest.mark.parametrize(("home", "kubernetes"), [("missing", ""), (".", "10.0.0.1")])
+def test_a_pod_or_a_user_without_a_home_uses_the_temporary_directory(tmp_path, monkeypatch, home, kubernetes):
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", kubernetes)
+    assert default_parent(HOME=tmp_path / home) == tmp_path / f"fencepost-{os.geteuid()}"
 
 
 @pytest.mark.parametrize(
