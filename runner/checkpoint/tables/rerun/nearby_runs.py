@@ -16,7 +16,12 @@ MAX_SUMMARIES: Final = 100
 """Summaries cost far less than whole runs, so a search for a success can go further."""
 
 _NOT_ENDED_BEFORE: Final = "IFNULL(ended_ms, :since) >= :since"
-_SUMMARY: Final = f"SELECT run_id, state, ended_ms, json_extract(resolution, '$.outcome') IS '{DONE}' FROM runs"
+_SUCCEEDED_MS: Final = """
+    SELECT MAX(attempts.ended_ms, admitted_ms) FROM attempts
+    WHERE attempts.run_id = runs.run_id AND attempts.state = 'Succeeded' ORDER BY n DESC LIMIT 1"""
+_SUMMARY: Final = f"""
+    SELECT run_id, state, ended_ms, json_extract(resolution, '$.outcome') IS '{DONE}', MIN(ended_ms, ({_SUCCEEDED_MS}))
+    FROM runs"""
 # A trigger's ID is its idempotency key, which sorts by time.
 _MANUAL: Final = f"""
     SELECT * FROM (
@@ -57,16 +62,26 @@ _DEPENDANTS: Final = (
 
 
 class RunSummary(NamedTuple):
-    """A run's result."""
+    """A run's result.
+
+    Attributes:
+        succeeded_ms: when its work ended by the worker's clock, but not before its permit or after `ended_ms`.
+    """
 
     run_id: str
     state: RunState
     ended_ms: int | None
     is_resolved_done: bool = False
+    succeeded_ms: int | None = None
 
     @property
     def is_success(self) -> bool:
         return self.state is RunState.SUCCEEDED or self.is_resolved_done
+
+
+def summary(db: sqlite3.Connection, run_id: str) -> RunSummary:
+    """Return the result of a run that exists."""
+    return _summaries(db, f"{_SUMMARY} WHERE run_id = :id", {"id": run_id})[0]
 
 
 def manual(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[RunSummary]:
@@ -94,8 +109,10 @@ def scheduled_from(
 
 
 def _summaries(db: sqlite3.Connection, query: str, values: Mapping[str, object]) -> list[RunSummary]:
-    rows = db.execute(query, values)
-    return [RunSummary(run_id, RunState(state), ended_ms, bool(is_done)) for run_id, state, ended_ms, is_done in rows]
+    return [
+        RunSummary(run_id, RunState(state), ended_ms, bool(is_done), succeeded_ms)
+        for run_id, state, ended_ms, is_done, succeeded_ms in db.execute(query, values)
+    ]
 
 
 def created_revisions(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int]) -> list[int | None]:

@@ -25,7 +25,7 @@ from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.repeats import asked_by_undeclared_list, gave_up
-from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.states.run import TERMINAL, RunState
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import RunSummary
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT
@@ -171,6 +171,8 @@ def _listed_runs(work: Evidence, dependants: tuple[str, ...]) -> list[_OtherRun]
 def _name_run(other: _OtherRun) -> ReasonForm:
     run = other.run
     ended_ms = run.ended_ms if run.state in TERMINAL else None  # a released Unknown run may still be running
+    if run.state is RunState.SUCCEEDED:
+        ended_ms = run.succeeded_ms or ended_ms  # its report can arrive long afterwards
     return ReasonForm(
         "other_run",
         run_id=run.run_id,

@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
-from fencepost.runner.checkpoint.states.resolution import is_done, resolution_of
+from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import events
@@ -370,7 +370,7 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
         return evidence
     # An occurrence that waits for its upstream has no run yet, so `other_runs` cannot name it.
     awaited = find_awaited_run(Commit.read_only(db, head.now_ms, VERSION), schedule)
-    return evidence if awaited is None else replace(evidence, awaited_run=_summarize(awaited))
+    return evidence if awaited is None else replace(evidence, awaited_run=nearby_runs.summary(db, awaited.run_id))
 
 
 def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) -> list[OtherRun]:
@@ -467,7 +467,7 @@ def _find_blockers(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> 
     other_runs = [OtherRun("overlapping", None)] if len(skips) == MAX_NEARBY else []
     for skip in (each for each in skips if each.reason in _OVERLAP_REASONS):
         blocker = None if skip.blocked_by is None else queries.run(db, skip.blocked_by)
-        summary = None if blocker is None else _summarize(blocker)
+        summary = None if blocker is None else nearby_runs.summary(db, blocker.run_id)
         if summary is None or _may_do_work(db, summary):
             other_runs.append(OtherRun("overlapping", summary))
     return other_runs
@@ -480,13 +480,9 @@ def _find_overlaps(db: sqlite3.Connection, schedule_id: str, due_ms: Span, spans
     for run in _runs(db, nearby_runs.around(db, schedule_id, due_ms, open_ms)):
         for start_ms, end_ms in map(_attempt_span, _stored_effects(db, run)):
             if any(start_ms < last_ms and first_ms < end_ms for first_ms, last_ms in spans):
-                other_runs.append(OtherRun("overlapping", _summarize(run)))
+                other_runs.append(OtherRun("overlapping", nearby_runs.summary(db, run.run_id)))
                 break
     return other_runs
-
-
-def _summarize(run: Run) -> RunSummary:
-    return RunSummary(run.run_id, run.state, run.ended_ms, is_done(run))
 
 
 def _busy_spans(run: Run, attempts: Sequence[Attempt]) -> list[Span]:

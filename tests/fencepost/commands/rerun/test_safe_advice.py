@@ -634,3 +634,16 @@ async def test_the_console_warns_before_it_acts():
         for path in ("", "runs?outstanding=true", "schedules/demo/payout", f"runs/{failed}", html.unescape(button)):
             assert "A manual run succeeded at" in await browser.get(path), path
         assert 'name="current" value="true" checked' in await browser.get(html.unescape(button))
+
+
+@pytest.mark.parametrize(("worker_minute", "shown"), [(7 * 60 + 1, "07:01"), (0, "07:00"), (DAY, "07:30")])
+async def test_a_success_is_dated_by_its_worker_within_its_permit_and_its_report(worker_minute, shown):
+    site, _ = await bank_with(daily())
+    site.skip(six(0), six(0))
+    site.clock.now_ms = site.at_ms(7 * 60)
+    await site.cli("trigger demo/payout")
+    ((manual,),) = site.db.execute("SELECT run_id FROM runs WHERE trigger_id IS NOT NULL")
+    site.launch(manual)
+    site.clock.now_ms = site.at_ms(7 * 60 + 30)
+    site.report(manual, succeeded=True, exit_code=0, ended_ms=site.at_ms(worker_minute))
+    assert f"2026-01-01T{shown}:00Z" in (await advice(site)).caution
