@@ -985,6 +985,9 @@ components:
             maxLength: 200
           maxItems: 20
           default: []
+        is_truncated:
+          description: the code declares more schedules than these.
+          type: boolean
     Endpoint:
       description: The destination of a webhook or remote job, as configured at the time of this attempt.
       type: object

@@ -7163,8 +7163,9 @@ components:
           - string
           - 'null'
         skipped:
-          description: '`dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held`
-            or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits and may run later.'
+          description: '`dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held`,
+            `period_omitted` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits
+            and may run later.'
           type:
           - string
           - 'null'

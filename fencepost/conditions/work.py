@@ -284,7 +284,7 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
     subject="namespace",
     cause="Every connected worker of a credential has imported a `fencepost.schedule(...)` that nobody has ever applied,"
     f" so it does not run. Each worker reports its first {MAX_DECLARED:,} declarations, and only the first"
-    f" {MAX_CHECKED:,} of all workers together are checked.",
+    f" {MAX_CHECKED:,} of all workers together are checked. `more_problems` says if there are others.",
     next_step="Run `fencepost apply --tasks MODULE`. To keep a schedule from running in this cluster, apply it with"
     " `enabled=False`.",
     notify_after_s=DEPLOYMENT_S,
@@ -352,3 +352,6 @@ def _more_problems(status: StatusForm) -> Iterator[Finding]:
     for name, label in _LISTS.items():
         if name in status.truncated and (name != "calendars" or are_all_ending):
             yield Finding("These lists are incomplete: {}.", name, label=label)
+    if "declarations" in status.truncated:
+        cause = "Workers declare too many schedules to check that each has been applied."
+        yield Finding(cause, "declarations", next_step="Check them with `fencepost apply --tasks MODULE --dry-run`.")

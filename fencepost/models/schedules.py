@@ -71,8 +71,9 @@ class ExplainedForm(PlannedForm, frozen=True):
     """A planned or skipped occurrence, with the reason.
 
     Attributes:
-        skipped: `dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held` or a
-            `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits and may run later.
+        skipped: `dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held`,
+            `period_omitted` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits and
+            may run later.
         because: explanation of the rule that applied; null if none did.
         starts: start time including jitter, if the schedule has any.
     """

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Annotated, Final, Self
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 MAX_DECLARED: Final = 1_000
 MAX_CHECKED: Final = 5 * MAX_DECLARED
@@ -18,15 +18,19 @@ class Declarations(Struct, frozen=True, cache_hash=True):
     Attributes:
         schedules: the NAMESPACE/NAME of each `fencepost.schedule(...)`, not validated.
         modules: the modules that `apply --tasks` would need.
+        is_truncated: the code declares more schedules than these.
     """
 
     schedules: Annotated[tuple[_Name, ...], Meta(max_length=MAX_DECLARED)] = ()
     modules: Annotated[tuple[_Name, ...], Meta(max_length=_MAX_MODULES)] = ()
+    is_truncated: bool | UnsetType = UNSET
 
     @classmethod
     def within_limits(cls, schedules: Iterable[str], modules: Iterable[str]) -> Self:
         """Return as much as a poll may hold, because the owner rejects an invalid poll as a whole."""
-        return cls(_first(sorted(set(schedules)), MAX_DECLARED), _first(dict.fromkeys(modules), _MAX_MODULES))
+        names = sorted(set(schedules))
+        is_truncated = len(names) > MAX_DECLARED or UNSET
+        return cls(_first(names, MAX_DECLARED), _first(dict.fromkeys(modules), _MAX_MODULES), is_truncated)
 
 
 NO_DECLARATIONS: Final = Declarations()

@@ -1,15 +1,18 @@
 """Lists a schedule's next occurrences, with local times and explanations."""
 
+import heapq
 from collections.abc import Callable, Iterator, Sequence
 from datetime import tzinfo
 from functools import lru_cache, partial
 from itertools import islice, takewhile
+from operator import itemgetter
 from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.common import Fold, Gap
+from fencepost.models.once import PERIOD_OMITTED
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm
 from fencepost.runner.calendar import (
     Occurrence,
@@ -36,6 +39,7 @@ from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpe
 MAX_COUNTED: Final = 2_000
 """How many runs or days are counted to project the remaining `max_runs`."""
 _SURPLUS: Final = "its period ran or may have run at an earlier time, and the work is not idempotent"
+_OMITTED: Final = "an edit left its period without an occurrence"
 _MAY_HAVE_ENDED: Final = "only if `max_runs` is not reached by then, which is too far ahead to count"
 DAY_MS: Final = 86_400_000
 MINUTE_MS: Final = 60_000
@@ -77,7 +81,8 @@ def occurrence_forms(
     surplus_ms = {at_ms for period in served for at_ms in surplus_times(timing, period) if at_ms > planned_ms}
     explain = explain or blocked is not None or may_have_ended or bool(surplus_ms)
     list_forms = _shifted_forms if row.is_shifted else _calendar_forms
-    for at_ms, listed in list_forms(row, timing, after_ms, explain=explain):
+    omitted = _omitted_forms(row, timing, after_ms) if explain else ()
+    for at_ms, listed in heapq.merge(list_forms(row, timing, after_ms, explain=explain), omitted, key=itemgetter(0)):
         is_coming = at_ms > planned_ms
         if is_coming and remaining == 0:
             return
@@ -110,6 +115,13 @@ def _calendar_forms(
     if explain:
         return ((each.at_ms, _explained_form(timing, each, start_ms)) for each in occurrences(timing, after_ms))
     return ((each.at_ms, _planned_form(timing, each, start_ms)) for each in _unskipped_occurrences(timing, after_ms))
+
+
+def _omitted_forms(row: Schedule, timing: Timing, after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
+    """Yield the former time of each coming period that an edit, such as a later `start`, left without an occurrence."""
+    for at_ms in (each.at_ms for each in row.omissions if each.at_ms > after_ms):
+        local = format_local_time(at_ms, timing.zone)
+        yield at_ms, ExplainedForm(format_timestamp(at_ms), local, None, PERIOD_OMITTED, _OMITTED)
 
 
 def _shifted_forms(row: Schedule, timing: Timing, after_ms: int, *, explain: bool) -> Iterator[tuple[int, PlannedForm]]:

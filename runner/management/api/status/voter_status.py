@@ -69,9 +69,9 @@ class _ListCap:
     limit: int
     truncated: set[str] = field(default_factory=set)
 
-    def first[T](self, name: str, items: Iterable[T]) -> list[T]:
+    def first[T](self, name: str, items: Iterable[T], limit: int | None = None) -> list[T]:
         rest = iter(items)
-        found = list(islice(rest, self.limit))
+        found = list(islice(rest, limit or self.limit))
         self.truncated.update(name for _ in islice(rest, 1))
         return found
 
@@ -111,7 +111,10 @@ def workers_form(
         for name, report in cap.first("rollback_reports", sorted(owner.rollback_reports().items()))
     ]
     connected = set(owner.fleet().worker_names())
-    unapplied = unapplied_forms(db, (each for each in owner.workers() if each.name in connected))
+    declaring = [each for each in owner.workers() if each.name in connected and _credential(each.name) in valid_workers]
+    declared = dict(cap.first("declarations", _rolled_out(declaring), MAX_CHECKED))
+    cap.truncated.update("declarations" for each in declaring if each.declared.is_truncated)
+    unapplied = unapplied_forms(db, declared)
     lost, survey = open_alerts.logged_subjects(db, "worker_out_of_contact"), owner.last_survey()
     surveyed = None if survey is None else measurements.survey_form(survey, principal)
     return WorkersForm(
@@ -382,12 +385,13 @@ def with_schedules(form: StatusForm, unhealthy: Iterable[TroubledForm], pauses: 
     return replace(form, troubled=troubled, paused=paused, truncated=sorted(cap.truncated))
 
 
-def unapplied_forms(db: sqlite3.Connection, connected: Iterable[Contact]) -> Iterator[UnappliedForm]:
+def unapplied_forms(
+    db: sqlite3.Connection, modules_by_name: Mapping[FullName, tuple[str, ...]]
+) -> Iterator[UnappliedForm]:
     """Yield each namespace that lacks schedules which workers' code declares.
 
     A name that was renamed or deleted has been applied. A worker that still declares it merely runs older code.
     """
-    modules_by_name = dict(islice(_rolled_out(connected), MAX_CHECKED))
     missing = defaultdict[str, list[str]](list)
     for namespace, name in sorted(schedule_lists.never_used(db, modules_by_name)):
         missing[namespace].append(name)

@@ -1,5 +1,6 @@
 """An edit that leaves a required period without a run makes it outstanding. 25 April 2027 is a Sunday."""
 
+import json
 import re
 from datetime import UTC, datetime
 
@@ -299,3 +300,14 @@ def test_an_undo_reports_whether_the_period_has_become_outstanding(office, resol
     printed = office.cli("resolve hr/payroll --period 2027-04 --undo --because bounced")
     assert printed.count("now outstanding: the occurrence due 2027-04-10T09:00:00Z") == items
     assert len(office.outstanding()) == items
+
+
+def test_the_coming_days_that_a_later_start_leaves_out_are_listed(office):
+    office.deploy(payroll("*"))
+    office.deploy(payroll("*", start="2027-04-05T00:00:00Z"))
+    expected = [(f"2027-04-0{day}T09:00:00Z", day < 5) for day in range(2, 6)]
+    coming = json.loads(office.cli("next hr/payroll --explain --json -n 5"))
+    assert [(each["at"], each["skipped"] == "period_omitted") for each in coming][-4:] == expected
+    span = "--from 2027-04-02T00:00:00Z --to 2027-04-05T12:00:00Z"
+    explained = json.loads(office.cli(f"why hr/payroll {span} --json"))
+    assert [(each["at"], each["what"] == "period_omitted") for each in explained] == expected

@@ -96,3 +96,11 @@ async def test_invalid_names_neither_stop_the_worker_nor_reach_a_page(one, worke
     await worker.poll()
     (message,) = messages(one)
     assert "demo/??channel?, demo/t0" in message
+
+
+@scenario
+async def test_declarations_beyond_the_limit_are_reported_as_unchecked(one, worker):
+    for count, is_reported in ((1_000, False), (1_001, True)):
+        declare(worker, *(f"demo/t{n}" for n in range(count)))
+        await worker.poll()
+        assert ("more_problems" in {each.name for each in status(one).conditions}) is is_reported
