@@ -4,12 +4,14 @@ Two targets do *the same work* if they differ only in limits. The state machine 
 of a released field can change only with a cluster version.
 """
 
+import shlex
 from collections.abc import Hashable, Mapping
 from enum import Enum, auto
 from typing import Any, Final
 
 from msgspec import json, to_builtins
 
+from fencepost.runner.program_name import descriptive_name
 from fencepost.worker.protocol import CommandTarget, PodTarget, Target, TaskTarget
 from fencepost.worker.protocol.kinds import Kind, endpoint_of, kind_of
 
@@ -116,7 +118,7 @@ def action_of(target: Target) -> bytes:
 def program_of(target: Target) -> Hashable:
     """Like `task_or_work_of`, but also ignore a command's arguments and settings, and a request's body."""
     if isinstance(target, CommandTarget):
-        return target.argv[0]
+        return descriptive_name(shlex.join(target.argv))  # a shell or an interpreter does not identify the work
     return kind_of(target), endpoint_of(target) or task_or_work_of(target)
 
 

@@ -4,8 +4,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from fencepost.runner.program_name import split_commands
 from fencepost.schedules.importing.job import Review
-from fencepost.schedules.importing.program_name import split_commands
 
 _INERT: Final = re.compile(
     r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\(\((?:[^()]|\([^()]*\))*\)\)|(?P<comment>(?<!\S)\#[^\n]*)""", re.DOTALL

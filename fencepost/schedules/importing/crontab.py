@@ -8,6 +8,7 @@ from typing import Any, Final, Literal
 
 from fencepost.config.nearest import quoted
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
+from fencepost.runner.program_name import descriptive_name, program_name
 from fencepost.schedules.importing import cron_time
 from fencepost.schedules.importing.background import in_foreground, is_cut_short
 from fencepost.schedules.importing.cron_time import Entry
@@ -15,7 +16,6 @@ from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
 from fencepost.schedules.importing.placeholders import is_control_line
-from fencepost.schedules.importing.program_name import descriptive_name, program_name
 from fencepost.worker.protocol import CommandTarget
 
 Dialect = Literal["crontab", "supercronic", "anacrontab"]

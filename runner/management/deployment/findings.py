@@ -65,8 +65,10 @@ class Code(StrEnum):
     EXISTING_COPY = auto()
     HARMLESS_COPY = auto()
     POSSIBLE_REPLACEMENT = auto()
+    REPEATING_REPLACEMENT = auto()
     RETIMED_COPY = auto()
     REUSED_NAME = auto()
+    TWIN_IN_OTHER_NAMESPACE = auto()
     UNCHECKED_COPIES = auto()
 
     # Sources and pruning
@@ -158,6 +160,7 @@ _NOTE: Final = Rule(Level.NOTE)
 _WARNING: Final = Rule(Level.WARNING)
 _CAUTION: Final = Rule(Level.CAUTION)
 _REFUSAL: Final = Rule(Level.REFUSAL, is_forcible=True, error_code=UNSAFE_EDIT)
+_DUPLICATE: Final = Rule(Level.REFUSAL, is_forcible=True, error_code=POSSIBLE_DUPLICATE)
 _INVALID: Final = Rule(Level.REFUSAL, status=422)
 
 RULES: Final[Mapping[Code, Rule]] = {
@@ -167,7 +170,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.LOST_RESTRAINT: _CAUTION,
     Code.MORE_RUNS: _REFUSAL,
     Code.MOVED_WORK: _CAUTION,
-    Code.OMITTED_COPY: Rule(Level.REFUSAL, is_forcible=True, error_code=POSSIBLE_DUPLICATE),
+    Code.OMITTED_COPY: _DUPLICATE,
     Code.OMITTED_PERIOD: _CAUTION,
     Code.OTHER_NAMESPACE: _CAUTION,
     Code.OVERWRITTEN: _CAUTION,
@@ -187,9 +190,11 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.ENABLED_COPY: _WARNING,
     Code.EXISTING_COPY: _NOTE,
     Code.HARMLESS_COPY: _NOTE,
-    Code.POSSIBLE_REPLACEMENT: _NOTE,  # one tenant leaving as another arrives looks the same
+    Code.POSSIBLE_REPLACEMENT: _WARNING,
+    Code.REPEATING_REPLACEMENT: _REFUSAL,
     Code.RETIMED_COPY: _WARNING,
     Code.REUSED_NAME: _WARNING,
+    Code.TWIN_IN_OTHER_NAMESPACE: _DUPLICATE,
     Code.UNCHECKED_COPIES: _WARNING,
     # Sources and pruning
     Code.LEFT_BY_PRUNING: _REFUSAL,

@@ -40,6 +40,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: a new schedule under a former name of {other}, which remains;"
         " if they do the same work, remove one with `fencepost delete`"
     ),
+    Code.TWIN_IN_OTHER_NAMESPACE: (
+        "{schedule}: {source} also keeps it in namespace {namespace}, so its work runs twice; to move it, apply with"
+        " --prune --namespace {namespace}; for a second tenant, give each its own --set NAME"
+    ),
     Code.OUTSTANDING_DELETED: (
         "{schedule}: its outstanding work ({count:,} in all) cannot run once it is deleted;"
         " to run that work, apply it again, in place of any schedule that has replaced it; otherwise resolve it;"
@@ -214,9 +218,9 @@ def _describe_retimed_copy(finding: Finding, offer: Offer | None) -> str:
 
 def _describe_replacement(finding: Finding, offer: Offer | None) -> str:
     facts = finding.facts
-    other = str(facts["other"])
+    other, is_certain = str(facts["other"]), finding.code is Code.REPEATING_REPLACEMENT
     if offer is None:
-        fix = advise_rename(other)
+        fix = f"{advise_rename(other)}, or force the apply for other work" if is_certain else advise_rename(other)
     elif "start" in facts:
         fix = f'if it is the same work, apply it with start = "{facts["start"]}"'
     else:
@@ -225,8 +229,8 @@ def _describe_replacement(finding: Finding, offer: Offer | None) -> str:
             f" {facts['upstream']} has finished its runs for that period"
         )
     return (
-        f"may repeat the current period of {other}, which this apply removes,"
-        f" and which runs the same job with other arguments; {fix}"
+        f"{'repeats' if is_certain else 'may repeat'} the current period of {other}, which this apply removes,"
+        f" and which runs the same task with other arguments; {fix}"
     )
 
 
@@ -271,6 +275,7 @@ _FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
     Code.PAST_TIME: _describe_past_time,
     Code.PAST_TIME_WHILE_PAUSED: _describe_past_time,
     Code.POSSIBLE_REPLACEMENT: _describe_replacement,
+    Code.REPEATING_REPLACEMENT: _describe_replacement,
     Code.RETIMED_COPY: _describe_retimed_copy,
     Code.REVIVAL_GAP: _describe_revival_gap,
     Code.SURPLUS_OF_OTHER_WORK: _describe_other_work,

@@ -111,8 +111,8 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
                 stop_old,
             )
         case "other_namespace":
-            fix = f"{stop_old}; to keep both, give each namespace its own --set"
-            wording = _Wording(f"the same set still has {old}", fix, fix)
+            problem = f"may be a copy of {old}, which stays"
+            wording = _Wording(problem, f"{stop_old}; to keep both, give each namespace its own --set", stop_old)
         case "overwritten":
             wording = _Wording(
                 f"belongs to set {caution.set}, whose target this apply replaces",

@@ -8,6 +8,7 @@ from collections import Counter
 
 import pytest
 
+from fencepost.runner.management.deployment.checks import other_namespaces
 from tests.explore.simulate.pairs.oracle import SCHEDULE
 from tests.explore.simulate.pairs.precautions import Precaution
 from tests.explore.simulate.pairs.scenario import PairScenario
@@ -54,7 +55,8 @@ def test_a_move_with_another_argument_pays_twice_in_every_period_without_a_warni
     assert warnings_about("store/payout", result) == ""
 
 
-def test_moving_an_edited_list_repeats_a_success_with_a_warning(run_without):
+def test_moving_an_edited_list_repeats_a_success_with_a_warning(run_without, monkeypatch):
+    monkeypatch.setattr(other_namespaces, "_is_twin", lambda *_: False)  # as if the operator had forced the move
     result = run_without(Precaution.MOVE_AN_EDITED_LIST_STRICTLY)
     assert payments_per_occurrence(result) == [2]
     assert "is in the past, so it is due immediately" in warnings_about("store/payout", result)

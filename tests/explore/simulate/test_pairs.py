@@ -11,7 +11,7 @@ from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply.schedules import pause
 from fencepost.runner.management.deployment import review
-from fencepost.runner.management.deployment.checks import stakes
+from fencepost.runner.management.deployment.checks import other_namespaces, stakes
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.pairs import (
     every_pair,
@@ -153,7 +153,6 @@ WARNED_OF = {
     "daily_schedule_moved_later": "rule 4: a period ran twice",
     "daily_schedule_moved_earlier": "rule 4: a period was left out",
     "daily_schedule_moved_to_another_zone": "rule 4: a period was left out",
-    "schedule_moved_to_another_namespace": "rule 4: a period ran twice",
 }
 """By saved plan, the violation that only a warning excuses."""
 
@@ -280,6 +279,13 @@ def saved_plan(name):
 @pytest.mark.parametrize("name", VERSION_5_DEFECTS)
 def test_oracle_detects_defect_of_version_5(name):
     assert VERSION_5_DEFECTS[name] in "\n".join(run_with_old_rules(saved_plan(name), 5).violations)
+
+
+def test_oracle_detects_a_copy_in_another_namespace(monkeypatch):
+    monkeypatch.setattr(other_namespaces, "find_namesakes", lambda *_: [])
+    monkeypatch.setattr(other_namespaces, "find_payment_elsewhere", lambda *_: [])
+    violations = run(saved_plan("schedule_moved_to_another_namespace")).violations
+    assert "rule 4: a period ran twice" in "\n".join(violations)
 
 
 @pytest.mark.parametrize("name", WARNED_OF)

@@ -1,10 +1,11 @@
 """Finds the risks of a payment that replaces a pruned one, without a rename that links the two."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator
-from itertools import islice, product
-from typing import Final
+from itertools import product
+from typing import Final, NamedTuple
 
+from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
@@ -17,33 +18,44 @@ from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.target_fields import program_of, work_of
 
-_MAX_PAIRS_PER_PROGRAM: Final = 4
-"""More pairs of a new and a pruned schedule suggest that the program has a schedule for each tenant."""
+_MAX_PAIRS_PER_TASK: Final = 4
+"""More pairs of a new and a pruned schedule suggest that the task has a schedule for each tenant."""
 _MAX_PAIRS: Final = 20
 """Bounds the calendars that one apply compares."""
+
+
+class _Pair(NamedTuple):
+    """A new schedule and a pruned one of its task. `is_sole` means that their source replaces no other of that task."""
+
+    new: ScheduleSpec
+    old: Schedule
+    is_sole: bool
 
 
 def check_replacements(context: Context) -> Iterator[Finding]:
     """Find each new payment that may be a pruned one with another name, other arguments and other times.
 
-    It may repeat the current period. One tenant leaving as another arrives looks the same, so this is only a note.
+    It is refused if it repeats the current period, and nothing else can have replaced the pruned one.
     """
     if not context.plan.removed:
         return
-    for new, old in islice(_find_pairs(context.op, context.plan), _MAX_PAIRS):
+    pairs = sorted(_find_pairs(context.op, context.plan), key=lambda each: not each.is_sole)
+    for new, old, is_sole in pairs[:_MAX_PAIRS]:
         as_replacement = Deployment(context.plan.rows, replaced={new.full_name: old})
         retiming = read_retiming(context.commit, new, as_replacement, context.declared)
         if retiming is None:
             continue
         facts = {"other": old.spec.qualified_name}
+        repeat = find_repeat(retiming, context.commit.head)
         if isinstance(new.trigger, After):
             # No calendar rules a repeat out, because the upstream may yet succeed for a time in the past.
             facts["upstream"] = f"{new.namespace}/{new.trigger.schedule}"
-        elif (repeat := find_repeat(retiming, context.commit.head)) is not None:
+        elif repeat is not None:
             facts["start"] = format_timestamp(repeat.start_ms)
         else:
             continue
-        yield Finding(Code.POSSIBLE_REPLACEMENT, new.qualified_name, facts)
+        code = Code.REPEATING_REPLACEMENT if is_sole and repeat is not None else Code.POSSIBLE_REPLACEMENT
+        yield Finding(code, new.qualified_name, facts)
 
 
 def check_returns(context: Context) -> Iterator[Finding]:
@@ -68,12 +80,13 @@ def check_returns(context: Context) -> Iterator[Finding]:
             yield Finding(Code.RETURNS_BESIDE_REPLACEMENT, old.qualified_name, {"other": spec.qualified_name})
 
 
-def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Schedule]]:
-    """Pair new schedules with the pruned ones of their program, except those that an equal target already links."""
-    arriving = defaultdict[Hashable, list[ScheduleSpec]](list)
-    for spec in plan.created(op.schedules):
-        if spec.full_name not in plan.replaced:
-            arriving[spec.namespace, program_of(default_target(spec))].append(spec)
+def _find_pairs(op: Apply, plan: Deployment) -> Iterator[_Pair]:
+    """Pair new schedules with the pruned ones of their task, except those that an equal target already links."""
+    arriving = defaultdict[Hashable, list[tuple[ScheduleSpec, str | None]]](list)
+    for index, spec in enumerate(op.schedules):
+        if not (spec.is_rule or plan.live_row(spec) or spec.full_name in plan.replaced):
+            source = source_of(op, index)
+            arriving[spec.namespace, program_of(default_target(spec))].append((spec, source and source.set_name))
     if not arriving:
         return
     replaced_ids = {row.schedule_id for row in plan.replaced.values()}
@@ -81,9 +94,11 @@ def _find_pairs(op: Apply, plan: Deployment) -> Iterator[tuple[ScheduleSpec, Sch
     for row in plan.removed:
         if not (row.spec.is_rule or row.schedule_id in replaced_ids):
             leaving[row.spec.namespace, program_of(default_target(row.spec))].append(row)
-    for key, specs in arriving.items():
-        if len(specs) * len(leaving[key]) > _MAX_PAIRS_PER_PROGRAM:
+    for key, arrivals in arriving.items():
+        rows = leaving[key]
+        if len(arrivals) * len(rows) > _MAX_PAIRS_PER_TASK:
             continue
-        for new, old in product(specs, leaving[key]):
+        within_source = Counter(source for (_, source), old in product(arrivals, rows) if old.set_name == source)
+        for (new, source), old in product(arrivals, rows):
             if is_not_idempotent(new) or is_not_idempotent(old.spec):
-                yield new, old
+                yield _Pair(new, old, is_sole=old.set_name == source and within_source[source] == 1)

@@ -157,13 +157,13 @@ class Operator:
         return outcome
 
     async def _should_rename_predecessor(self, command, declarations):
-        """Return whether to give the dependant `renamed_from`. Unless it is idempotent, only a note prompts that."""
+        """Return whether to give the dependant `renamed_from`. Unless it is idempotent, the dry run must advise that."""
         old, new = self._oracle.intent.idempotent, self.project.idempotent
         if not any(map(self._oracle.forbids_repeat, (old, new))):
             return old != new and Precaution.STATE_AN_EDITED_RENAME in self._scenario.precautions
         preview = await self._apply(self._with_set(f"{command} --dry-run"), declarations, ALERTS)
-        advice = rf'{_DEPENDANT}: may repeat the current period .* add renamed_from = "{PREDECESSOR}"'
-        return any(re.match(advice, note) for note in (preview.value or {}).get("definition_notes", ()))
+        advice = rf'{_DEPENDANT}: (repeats|may repeat) the current period .* add renamed_from = "{PREDECESSOR}"'
+        return any(re.search(advice, text) for text in (str(preview.error), *preview.warnings))
 
     def _check_revival(self, before, outcome):
         """Require the deployment that brings back a pruned schedule to name an occurrence that it missed."""
@@ -243,7 +243,7 @@ class Operator:
         await self._deploy(replace(latest, timetable=latest.timetable.in_other_zone()))
 
     async def change_namespace(self):
-        """Deploy the schedule in another namespace. Warned that it would run in both, delete the new one."""
+        """Deploy the schedule in another namespace. Give up if that is refused, and delete the new one after a warning."""
         intent = self._oracle.intent
         if not intent.is_defined or intent.is_made_at_run_time:
             return  # the deployment would be its only source

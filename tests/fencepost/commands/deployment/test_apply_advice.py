@@ -185,22 +185,6 @@ def test_a_paused_schedule_moves_to_another_namespace_once_it_is_deleted(site):
     assert (site.names(), run_hour(site, 1)) == ({"billing/pay"}, ["pay"])
 
 
-@pytest.mark.parametrize(("options", "status"), [(SHOP, 0), ("", 0), (STRICT, 1)])
-def test_a_schedule_that_stays_in_its_old_namespace_gives_a_warning(site, options, status):
-    site.deploy(file=[hourly("pay")], options=options)
-    site.follow(site.deploy(file=[hourly("billing/pay")], options=options, status=status), "delete")
-    site.deploy(file=[hourly("billing/pay")], options=options)
-    assert (site.names(), run_hour(site, 1)) == ({"billing/pay"}, ["pay"])
-
-
-def test_a_copy_in_another_namespace_is_reported_until_it_has_its_own_set(site):
-    for name in ("pay", "billing/pay"):
-        site.deploy(file=[hourly(name)], options=SHOP)
-    assert "its own --set" in site.refused(file=[hourly("billing/pay")], options=STRICT)
-    site.deploy(file=[hourly("billing/pay")], options="--set billing --prune --yes --strict")
-    assert "warnings" not in site.deploy(file=[hourly("pay")], options=STRICT)
-
-
 def test_a_copy_that_is_deployed_with_its_own_credential_gives_no_warning(site):
     options = {"source": "code", "set": "shop", "prune": "true", "strict": "true"}
     site.send(hourly("production/pay"), **options)

@@ -217,21 +217,20 @@ def tenant(name, **settings):
 
 
 @pytest.mark.parametrize("trigger", [{"cron": "0 3 * * *"}, {"after": "load"}])
-@pytest.mark.parametrize(("followed", "repeats"), [("dry run", 0), ("apply", 0), (None, 1)])
-def test_a_note_prevents_the_repeat_when_name_arguments_and_time_change(site, trigger, followed, repeats):
+@pytest.mark.parametrize(("choice", "repeats"), [("rename", 0), ("force, and repair", 0), ("force", 1)])
+def test_a_new_name_argument_and_time_are_refused_if_they_repeat_the_day(site, trigger, choice, repeats):
     load = hourly("load", cron="0 3 * * *")
     site.deploy(file=[load, tenant("old", cron="0 1 * * *")], options=PRUNE)
     assert payments_at(site, 1) == 1
     new = tenant("new", **trigger)
-    if followed == "dry run":
-        output = site.deploy(file=[load, new], options=f"{PRUNE} --strict --dry-run", status=10)
-        site.deploy(file=[load, new | advised_keys(output)], options=PRUNE)
+    refusal = site.refused(PRUNE, file=[load, new])
+    if choice == "rename":
+        site.deploy(file=[load, new | advised_keys(refusal)], options=PRUNE)
     else:
-        output = site.deploy(file=[load, new], options=f"{PRUNE} --strict")
-    assert "note: demo/new: may repeat the current period of demo/old" in output
-    if followed == "apply" and "after" in trigger:
+        output = site.deploy(file=[load, new], options=f"{PRUNE} --force")
+    if choice == "force, and repair" and "after" in trigger:
         site.follow(output, "disable")
-    elif followed == "apply":
+    elif choice == "force, and repair":
         site.deploy(file=[load, new | advised_keys(output)], options=PRUNE)
     assert payments_at(site, 3) == repeats
     site.cli("enable demo/new")
@@ -239,27 +238,44 @@ def test_a_note_prevents_the_repeat_when_name_arguments_and_time_change(site, tr
 
 
 @pytest.mark.parametrize(
-    "arrivals",
+    ("arrivals", "warns"),
     [
-        [tenant("new", cron="0 1 * * *")],
-        [tenant("new", cron="30 0 * * *")],
-        [hourly("refund", cron="0 3 * * *", idempotent=False)],
-        [tenant(f"new-{n}", cron="0 3 * * *") for n in range(5)],
+        ([tenant("new", cron="0 1 * * *")], False),
+        ([tenant("new", cron="30 0 * * *")], False),
+        ([hourly("refund", cron="0 3 * * *", idempotent=False)], False),
+        ([tenant(f"new-{n}", cron="0 3 * * *") for n in range(2)], True),
+        ([tenant(f"new-{n}", cron="0 3 * * *") for n in range(5)], False),
     ],
-    ids=["same time", "next period", "other program", "many tenants"],
+    ids=["same time", "next period", "other program", "two tenants", "many tenants"],
 )
-def test_other_replacements_get_no_note(site, arrivals):
+def test_other_replacements_are_accepted(site, arrivals, warns):
     site.deploy(file=[tenant("old", cron="0 1 * * *")], options=PRUNE)
     assert payments_at(site, 1) == 1
-    assert "may repeat" not in site.deploy(file=arrivals, options=f"{PRUNE} --strict")
+    assert ("demo/new-0: may repeat" in site.deploy(file=arrivals, options=f"{PRUNE} --strict")) == warns
 
 
-@pytest.mark.parametrize(("old", "new", "is_noted"), [(False, True, True), (True, False, True), (True, True, False)])
-def test_a_replacement_is_noted_if_either_schedule_is_not_idempotent(site, old, new, is_noted):
+@pytest.mark.parametrize(("old", "new", "status"), [(False, True, 1), (True, False, 1), (True, True, 0)])
+def test_a_replacement_is_refused_if_either_schedule_is_not_idempotent(site, old, new, status):
     site.deploy(file=[tenant("old", cron="0 1 * * *", idempotent=old)], options=PRUNE)
     assert payments_at(site, 1) == 1
-    output = site.deploy(file=[tenant("new", cron="0 3 * * *", idempotent=new)], options=PRUNE)
-    assert ("may repeat" in output) == is_noted
+    site.deploy(file=[tenant("new", cron="0 3 * * *", idempotent=new)], options=PRUNE, status=status)
+    assert site.names() == {"old" if status else "new"}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "status"),
+    [
+        ({"shell": "cd /srv && ./pay eu"}, {"shell": "cd /srv && ./pay us"}, 1),
+        ({"shell": "cd /srv && ./pay eu"}, {"shell": "cd /srv && ./backup"}, 0),
+        ({"argv": ["python3", "manage.py", "pay"]}, {"argv": ["python3", "manage.py", "pay", "--all"]}, 1),
+        ({"argv": ["python3", "manage.py", "pay"]}, {"argv": ["python3", "manage.py", "report"]}, 0),
+    ],
+)
+def test_a_shared_shell_or_interpreter_does_not_make_two_commands_one_task(site, old, new, status):
+    site.deploy(file=[payment("old", cron="0 1 * * *", command=old)], options=PRUNE)
+    site.advance(1, work=True)
+    site.deploy(file=[payment("new", cron="0 3 * * *", command=new)], options=PRUNE, status=status)
+    assert site.names() == {"old" if status else "new"}
 
 
 def test_outside_a_set_a_target_with_several_times_is_noted_only_once(site):

@@ -12,7 +12,7 @@ from tests.support.processes import ROOT
 
 SHOP = "--set shop --prune --yes"
 MORE = "demo/pay: is not idempotent, and this change makes it run more often"
-KEPT = "billing/payouts: the same set still has payouts/daily"
+KEPT = "billing/payouts: may be a copy of payouts/daily"
 
 
 @pytest.fixture
@@ -99,7 +99,7 @@ def test_only_the_apply_that_moves_a_payment_to_another_namespace_and_name_warns
 def test_other_work_in_another_namespace_gets_no_warning(site, old, first, second):
     site.deploy(file=[payout("payouts/daily", **old)], options=first)
     site.advance(2, work=True)
-    assert "still has" not in site.deploy(file=[payout("billing/payouts")], options=f"{second} --strict")
+    assert "copy" not in site.deploy(file=[payout("billing/payouts")], options=f"{second} --strict")
 
 
 def test_the_manual_splits_a_payment_without_a_repeat_or_a_gap(site):

@@ -113,7 +113,7 @@ def test_a_pruning_apply_does_not_copy_another_set(site):
 
 def test_a_move_to_another_namespace_is_found_without_a_set(site):
     site.deploy(file=[payment("pay")], options="")
-    assert "still has demo/pay" in site.refused("--strict", file=[payment("other/pay", **MEMORY)])
+    assert "--namespace demo" in site.refused("", file=[payment("other/pay", **MEMORY)])
 
 
 @pytest.mark.parametrize("setting", [{"env": {"REGION": "us"}}, {"cwd": "/srv/us"}])

@@ -90,7 +90,7 @@ def test_two_teams_with_their_own_namespaces_do_not_meet(site, options):
 
 def test_only_the_same_source_name_and_work_are_questioned_in_another_namespace(site):
     apply(site, schedules=[A])
-    assert "demo/a" in apply(site, "--strict", schedules=[hourly("moved/a")], status=1)
+    assert "--namespace demo" in apply(site, schedules=[hourly("moved/a")], status=1)
     assert "demo/a" not in apply(site, "--strict", schedules=[hourly("second/a", "other-work")])
     assert "demo/a" not in apply(site, "--strict", third=[hourly("third/a")])
 

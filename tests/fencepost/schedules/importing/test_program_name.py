@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.schedules.importing.program_name import descriptive_name, program_name
+from fencepost.runner.program_name import descriptive_name, program_name
 
 
 @pytest.mark.parametrize(
