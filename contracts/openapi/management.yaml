@@ -1613,7 +1613,8 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Start of the range; defaults to one day before `to`.
+          Start of the range; defaults to one day before `to`. In both, a day without a time is that whole day in
+          the schedule's zone.
         schema:
           type: string
       - name: to
@@ -5934,10 +5935,11 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         from:
-          description: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
+          description: start of the range, inclusive; RFC 3339, UTC unless it has an offset. A date without a time
+            is that whole day in the schedule's zone.
           type: string
         to:
-          description: end of the range, inclusive.
+          description: end of the range, inclusive; written like `from`. Today's date ends now.
           type: string
         dry_run:
           description: report the effect on each occurrence without changing anything.
@@ -10155,10 +10157,11 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         from:
-          description: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
+          description: start of the range, inclusive; RFC 3339, UTC unless it has an offset. A date without a time
+            is that whole day in the schedule's zone.
           type: string
         to:
-          description: end of the range, inclusive.
+          description: end of the range, inclusive; written like `from`. Today's date ends now.
           type: string
         outcome:
           description: as for a single run.

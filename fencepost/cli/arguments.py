@@ -11,7 +11,7 @@ from fencepost.errors import InputError
 from fencepost.models.common import ScheduleName
 from fencepost.models.jobs import JobName
 from fencepost.models.rerun.marks import is_mark
-from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
+from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_date, parse_relative_ms, parse_utc_ms
 from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
 
 
@@ -43,6 +43,12 @@ def time_argument(text: str, option: str) -> str:
     return format_timestamp(parse_time_ms(text, option))
 
 
+def bound_argument(text: str, option: str) -> str:
+    """Like `time_argument`, for `--from` and `--to`. A date stays one, because the voters know its zone."""
+    day = parse_date(text)
+    return time_argument(text, option) if day is None else day.isoformat()
+
+
 def full_name(text: str, kind: str = "schedule") -> str:
     """Return `text` if it is a valid `NAMESPACE/NAME`; raises InputError otherwise."""
     schedule_name(text, kind)
@@ -72,7 +78,8 @@ def add_time_range(command: Parser, subject: str = "", *, required: bool = True)
     """Add the options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
     for name, description in (("from", "first"), ("to", "last")):
         text = (
-            f"{description} scheduled time{subject}, inclusive, such as 2026-12-01T06:00Z (UTC unless it has an offset)"
+            f"{description} scheduled date or time{subject}, inclusive: 2026-12-01 in the schedule's zone,"
+            " or 2026-12-01T06:00Z (UTC unless it has an offset)"
         )
         command.add_argument(f"--{name}", dest=description, required=required, metavar="ISO", help=text)
 

@@ -1,11 +1,10 @@
-"""Warns when a bare date in a change's bounds selects other work than the whole day that a person would read in it.
+"""Warns when a date in `--since` or `--until` selects other work than the whole day that a person would read in it.
 
-A date means midnight UTC, and released scripts rely on that. The work between the two readings is found with the
+There, a date means midnight UTC, and released scripts rely on that. The work between the two readings is found with the
 command's own dry run, before the change, and no failure here stops the command.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from functools import cache, partial
@@ -19,24 +18,21 @@ from fencepost.errors import Failure
 from fencepost.models.runs import RunForm
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.calendar import BadExpression
+from fencepost.runner.calendar.timestamps import is_day
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
-CLOCK_MARGIN_MS: Final = 5_000
-"""Voters refuse a range that ends in their future, and this host's clock may be ahead of theirs."""
 SCHEDULE_DELETED: Final = "schedule_deleted"
-_DAY_WORDS: Final = ("yesterday", "today", "tomorrow")
 _EXTREME_ZONES: Final = ("Etc/GMT-14", "Etc/GMT+12")
 """The zones in which a day begins first and last."""
 
 
 class Work(NamedTuple):
-    """A run, a job or consecutive occurrences that a command would change."""
+    """A run, a job or an occurrence that a command would change."""
 
     name: str
     at_ms: int
     timezone: str
-    size: int = 1
 
 
 Find: TypeAlias = Callable[[int, int], Iterable[Work]]
@@ -64,26 +60,20 @@ class Bound:
         midnight = datetime.combine(self.day + timedelta(days=self.is_upper), time(), zone(timezone))
         return min(max(0, round(midnight.timestamp() * 1_000) - self.is_upper), MAX_TIMESTAMP_MS)
 
-    def disputed_span(self, timezones: Sequence[str]) -> tuple[int, int]:
-        """Return the inclusive span on which the readings disagree in any of these zones. It may be empty."""
-        times_ms = [self.at_ms, *map(self.whole_day_ms, timezones)]
+    def disputed_span(self) -> tuple[int, int]:
+        """Return the inclusive span on which the readings disagree in any zone. It may be empty."""
+        times_ms = [self.at_ms, *map(self.whole_day_ms, _EXTREME_ZONES)]
         return (min(times_ms) + 1, max(times_ms)) if self.is_upper else (min(times_ms), max(times_ms) - 1)
 
 
 def parse_bound(option: str, text: str | None, now_ms: int | None = None) -> Bound:
     """Read a time option, which may be relative if `now_ms` is given. A missing one bounds nothing."""
-    is_upper = option in {"--to", "--until"}
+    is_upper = option == "--until"
     if text is None:
         return Bound(option, MAX_TIMESTAMP_MS if is_upper else 0, is_upper)
     at_ms = parse_time_ms(text, option) if now_ms is None else query_time_ms(text, now_ms, option)
-    day = datetime.fromtimestamp(at_ms / 1_000, UTC).date() if _is_date(text) else None
+    day = datetime.fromtimestamp(at_ms / 1_000, UTC).date() if is_day(text) else None
     return Bound(option, at_ms, is_upper, day)
-
-
-def _is_date(text: str) -> bool:
-    with suppress(ValueError):
-        return bool(date.fromisoformat(text.strip()))
-    return text.strip().lower() in _DAY_WORDS
 
 
 def schedule_zone(shell: Shell, name: str) -> str:
@@ -103,48 +93,19 @@ def zone_finder(shell: Shell) -> Callable[[str], str]:
     return cache(partial(schedule_zone, shell))
 
 
-def warn_of_range(shell: Shell, schedule: str, first: Bound, last: Bound, find: Callable[..., Iterable[Work]]) -> None:
-    """Warn about a range of one schedule's past occurrences. `find` also takes the zone."""
-    if first.day is None and last.day is None:
-        return
-    try:
-        timezone = schedule_zone(shell, schedule)
-    except Failure as error:
-        if error.code != "no_such_schedule":  # the command reports that itself
-            _warn_unchecked(shell, error)
-        return
-    past_ms = shell.now_ms() - CLOCK_MARGIN_MS
-    warn_of_selection(shell, first, last, partial(find, timezone=timezone), [timezone], past_ms)
-
-
-def warn_of_selection(
-    shell: Shell,
-    first: Bound,
-    last: Bound,
-    find: Find,
-    timezones: Sequence[str] = _EXTREME_ZONES,
-    until_ms: int = MAX_TIMESTAMP_MS,
-) -> None:
-    """Print one warning for each zone in which the two readings select different work.
-
-    Args:
-        timezones: those that the work can have.
-        until_ms: the command changes no later work.
-    """
+def warn_of_selection(shell: Shell, first: Bound, last: Bound, find: Find) -> None:
+    """Print one warning for each zone in which the two readings select different work."""
     by_zone: dict[str, list[Work]] = {}
     try:
-        for each in sorted(_find_disputed(first, last, find, timezones, until_ms), key=lambda each: each.at_ms):
+        for each in sorted(_find_disputed(first, last, find), key=lambda each: each.at_ms):
             by_zone.setdefault(each.timezone, []).append(each)
-    except BadExpression as error:  # this host lacks the zone
-        _warn_unchecked(shell, error)
-    except Failure as error:
-        advice = f"; {_advise(first, last, timezones[0], until_ms)}" if len(timezones) == 1 else ""
-        _warn_unchecked(shell, error, advice)
+    except (BadExpression, Failure) as error:  # this host lacks the zone, or the dry run failed
+        shell.warn(f"a date means midnight UTC, and whole days may select other work (cannot list it: {error})")
     for timezone, found in by_zone.items():
         included = [each for each in found if first.at_ms <= each.at_ms <= last.at_ms]
         omitted = [each for each in found if not first.at_ms <= each.at_ms <= last.at_ms]
         effects = [f"{verb} {_list(work)}" for verb, work in (("leaves out", omitted), ("includes", included)) if work]
-        advice = _advise(first, last, timezone, until_ms)
+        advice = _advise(first, last, timezone)
         shell.warn(f"a date means midnight UTC, so this {' and '.join(effects)}; {advice}")
 
 
@@ -156,12 +117,12 @@ def warn_of_listing(shell: Shell, option: str, text: str | None) -> None:
         shell.warn(f"a date means midnight UTC, so this leaves out the rest of {last.day}; {advice}")
 
 
-def _find_disputed(first: Bound, last: Bound, find: Find, timezones: Sequence[str], until_ms: int) -> set[Work]:
+def _find_disputed(first: Bound, last: Bound, find: Find) -> set[Work]:
     found: set[Work] = set()
     for bound in (first, last):
-        first_ms, last_ms = bound.disputed_span(timezones)
-        if first_ms <= min(last_ms, until_ms):
-            found.update(find(first_ms, min(last_ms, until_ms)))
+        first_ms, last_ms = bound.disputed_span()
+        if first_ms <= last_ms:
+            found.update(find(first_ms, last_ms))
     return {each for each in found if _is_disputed(each, first, last)}
 
 
@@ -172,13 +133,13 @@ def _is_disputed(work: Work, first: Bound, last: Bound) -> bool:
 
 
 def _list(work: Sequence[Work]) -> str:
-    more = sum(each.size for each in work[MAX_NAMED:])
+    more = len(work[MAX_NAMED:])
     return ", ".join(each.name for each in work[:MAX_NAMED]) + (f" and {more:,} more" if more else "")
 
 
-def _advise(first: Bound, last: Bound, timezone: str, until_ms: int) -> str:
+def _advise(first: Bound, last: Bound, timezone: str) -> str:
     options = [
-        f"{each.option} {_format_local(min(each.whole_day_ms(timezone), until_ms), timezone)}"
+        f"{each.option} {_format_local(each.whole_day_ms(timezone), timezone)}"
         for each in (first, last)
         if each.day is not None
     ]
@@ -190,14 +151,9 @@ def _format_local(at_ms: int, timezone: str) -> str:
     return local.isoformat(timespec="milliseconds" if at_ms % 1_000 else "seconds").replace("+00:00", "Z")
 
 
-def _warn_unchecked(shell: Shell, error: Exception, advice: str = "") -> None:
-    shell.warn(f"a date means midnight UTC, and whole days may select other work{advice} (cannot list it: {error})")
-
-
-def occurrence(schedule: str, at: str, timezone: str, last: str = "", count: int = 1) -> Work:
-    """Return an occurrence of a schedule, or `count` of them up to `last`, given API timestamps."""
-    times = at if count == 1 else f"{at} to {last} ({count:,} times)"
-    return Work(f"{schedule} of {times}", parse_time_ms(at, "at"), timezone, count)
+def occurrence(schedule: str, at: str, timezone: str) -> Work:
+    """Return an occurrence of a schedule, given its API timestamp."""
+    return Work(f"{schedule} of {at}", parse_time_ms(at, "at"), timezone)
 
 
 def run_work(run: RunForm, zone_of: Callable[[str], str]) -> Work:

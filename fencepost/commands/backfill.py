@@ -1,12 +1,8 @@
 """`fencepost backfill`."""
 
 from argparse import Namespace
-from functools import partial
 
-from msgspec.structs import replace
-
-from fencepost.cli import whole_days
-from fencepost.cli.arguments import MARK_HELP, add_time_range, mark_argument, schedule_name, time_argument
+from fencepost.cli.arguments import MARK_HELP, add_time_range, bound_argument, mark_argument, schedule_name
 from fencepost.cli.declared import add_subject
 from fencepost.cli.parser import Commands
 from fencepost.cli.restore_wait import send_after_reports
@@ -16,7 +12,6 @@ from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
 from fencepost.models.schedules import BACKFILL_SCHEDULE, BackfillBody
-from fencepost.runner.ids import format_timestamp
 
 
 def register(commands: Commands) -> None:
@@ -48,27 +43,14 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
     body = BackfillBody(
         namespace=name.namespace,
         name=name.name,
-        first=time_argument(arguments.first, "--from"),
-        last=time_argument(arguments.last, "--to"),
+        first=bound_argument(arguments.first, "--from"),
+        last=bound_argument(arguments.last, "--to"),
         include_skipped=arguments.include_skipped,
         force=arguments.force,
         succeeded=arguments.succeeded,
         mark=mark_argument(arguments.as_of),
     )
-    bounds = whole_days.parse_bound("--from", arguments.first), whole_days.parse_bound("--to", arguments.last)
-    whole_days.warn_of_range(shell, f"{name.namespace}/{name.name}", *bounds, partial(_find_occurrences, shell, body))
     if not arguments.dry_run:
         return send_after_reports(shell, lambda: shell.change(arguments, BACKFILL_SCHEDULE.call(body)))
     preview = send_after_reports(shell, lambda: shell.client.read(api.preview_backfill(body)))
     return shell.show(arguments, preview, change_text.backfill_preview)
-
-
-def _find_occurrences(
-    shell: Shell, body: BackfillBody, first_ms: int, last_ms: int, *, timezone: str
-) -> list[whole_days.Work]:
-    """Return the occurrences that a backfill would run with other bounds."""
-    call = api.preview_backfill(
-        replace(body, first=format_timestamp(first_ms), last=format_timestamp(last_ms), mark=None)
-    )
-    name = f"{body.namespace}/{body.name}"
-    return [whole_days.occurrence(name, at, timezone) for at in shell.client.read(call).value.creates]

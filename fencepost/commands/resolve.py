@@ -1,19 +1,16 @@
 """`fencepost resolve`."""
 
 from argparse import Namespace
-from functools import partial
 from typing import Final
 
-from msgspec.structs import replace
-
-from fencepost.cli import selection, whole_days
-from fencepost.cli.arguments import add_time_range, schedule_name, time_argument
+from fencepost.cli import selection
+from fencepost.cli.arguments import add_time_range, bound_argument, schedule_name
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.text import resolution_text
 from fencepost.client import api
-from fencepost.errors import Exit, Failure, InputError
+from fencepost.errors import Exit, InputError
 from fencepost.models.outstanding.resolutions import (
     DONE,
     NOT_NEEDED,
@@ -22,12 +19,10 @@ from fencepost.models.outstanding.resolutions import (
     RESOLVE_RANGE,
     UNDO,
     Decision,
-    OccurrencesForm,
     ResolveBody,
     ResolvePeriodBody,
     ResolveRangeBody,
 )
-from fencepost.runner.ids import format_timestamp
 
 _DECISIONS: Final[dict[Decision, str]] = {
     DONE: "the work was done, by the job or by other means; repeating it then needs --succeeded",
@@ -103,34 +98,12 @@ def _resolve_range(decision: Decision, arguments: Namespace, shell: Shell) -> Ex
     body = ResolveRangeBody(
         namespace=name.namespace,
         name=name.name,
-        first=time_argument(arguments.first, "--from"),
-        last=time_argument(arguments.last, "--to"),
+        first=bound_argument(arguments.first, "--from"),
+        last=bound_argument(arguments.last, "--to"),
         outcome=decision,
     )
-    bounds = whole_days.parse_bound("--from", arguments.first), whole_days.parse_bound("--to", arguments.last)
-    whole_days.warn_of_range(shell, f"{name.namespace}/{name.name}", *bounds, partial(_find_occurrences, shell, body))
     if arguments.dry_run:
         return shell.show(arguments, shell.client.read(api.preview_resolution(body)), resolution_text.range_preview)
     code, result = shell.submit(arguments, RESOLVE_RANGE.call(body))
     resolved = result.value_or_none
     return Exit.REFUSED if resolved is not None and not resolved.changed else code
-
-
-def _find_occurrences(
-    shell: Shell, body: ResolveRangeBody, first_ms: int, last_ms: int, *, timezone: str
-) -> list[whole_days.Work]:
-    """Return the occurrences that a resolution would change with other bounds, or name for a resolution by ID."""
-
-    def preview(first: str) -> list[OccurrencesForm]:
-        call = api.preview_resolution(replace(body, first=first, last=format_timestamp(last_ms)))
-        found = shell.client.read(call).value
-        return [*found.changed, *(each for each in found.left if each.why == "has_run")]
-
-    try:
-        selected = preview(format_timestamp(first_ms))
-    except Failure as error:
-        if error.code != "not_planned":
-            raise
-        selected = preview(body.first)  # within a pause, a range must start at the first occurrence that was missed
-    name = f"{body.namespace}/{body.name}"
-    return [whole_days.occurrence(name, each.first, timezone, each.last, each.count) for each in selected]

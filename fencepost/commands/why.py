@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from fencepost.cli import whole_days
 from fencepost.cli.arguments import query_time, schedule_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.run_lookup import read_job
@@ -17,6 +16,7 @@ from fencepost.cli.text import schedule_text
 from fencepost.cli.text.job_text import job_outcome
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError
+from fencepost.runner.calendar.timestamps import is_day
 from fencepost.runner.ids import format_timestamp
 
 _RUN_ID: Final = re.compile(r"[0-9A-Fa-f-]{8,36}")
@@ -27,19 +27,20 @@ def register(commands: Commands) -> None:
     why = add_read(commands, "why", description, _explain_outcomes)
     why.add_argument("schedule", metavar="NS/NAME", help="name of a schedule or one-off job")
     description = (
-        "start of the range: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
+        "start of the range: a date, today or yesterday in the schedule's zone, a duration ago (18h),"
+        " or a timestamp (UTC unless it has an offset)"
     )
     default = "default: the last 1,000 occurrences in the day before --to"
     why.add_argument("--from", dest="first", metavar="DURATION|ISO", help=f"{description}; {default}")
-    why.add_argument("--to", dest="last", metavar="ISO", help="end of the range (default: now)")
+    why.add_argument("--to", dest="last", metavar="ISO", help="end of the range, inclusive (default: now)")
 
 
 def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     if _RUN_ID.fullmatch(arguments.schedule):
         raise InputError(f"why takes a schedule or job; for a run, use `fencepost show {arguments.schedule}`")
     now_ms = shell.now_ms()
-    first = query_time(arguments.first, now_ms, "--from")
-    last = query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms)
+    first = _parse_bound(arguments.first, now_ms, "--from")
+    last = _parse_bound(arguments.last, now_ms, "--to") or format_timestamp(now_ms)
     try:
         call = api.why(**asdict(schedule_name(arguments.schedule)), first=first, last=last)
         result = shell.client.read(call)
@@ -48,8 +49,12 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
             with suppress(InputError, Failure, UnicodeEncodeError):
                 return _explain_job(arguments, shell)
         raise
-    whole_days.warn_of_listing(shell, "--to", arguments.last)
     return shell.show(arguments, result, partial(schedule_text.why, schedule=arguments.schedule))
+
+
+def _parse_bound(text: str | None, now_ms: int, option: str) -> str | None:
+    """Leave a day as it is, because the voters know its zone."""
+    return text if text is not None and is_day(text) else query_time(text, now_ms, option)
 
 
 def _explain_job(arguments: Namespace, shell: Shell) -> Exit:

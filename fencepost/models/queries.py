@@ -336,7 +336,8 @@ class WhyQuery(Struct, kw_only=True):
     Attributes:
         namespace: Identifies the schedule.
         name: Identifies the schedule.
-        first: Start of the range; defaults to one day before `to`.
+        first: Start of the range; defaults to one day before `to`. In both, a day without a time is that whole day in
+            the schedule's zone.
         last: End of the range, inclusive.
     """
 

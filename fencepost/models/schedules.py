@@ -411,8 +411,9 @@ class BackfillBody(
     """Body of POST /v1/backfill.
 
     Attributes:
-        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
-        last: end of the range, inclusive.
+        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset. A date without a time is that
+            whole day in the schedule's zone.
+        last: end of the range, inclusive; written like `from`. Today's date ends now.
         dry_run: report the effect on each occurrence without changing anything.
         include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
         force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).

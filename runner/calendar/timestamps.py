@@ -2,7 +2,7 @@
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from typing import Final
 from zoneinfo import ZoneInfo
 
@@ -24,7 +24,7 @@ _EXAMPLES: Final = (
 )
 _OUT_OF_RANGE: Final = "is outside the years 1970 to 9995"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_DAY_OFFSETS: Final = {"yesterday": -1, "today": 0, "tomorrow": 1}
+DAY_OFFSETS: Final = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
 def parse_timestamp_ms(text: str, timezone: str, key: Key = "at") -> int:
@@ -57,6 +57,18 @@ def parse_utc_ms(text: str) -> int | None:
     return None
 
 
+def parse_date(text: str) -> date | None:
+    """Parse an ISO 8601 date without a time; None for any other text, or if it is out of range."""
+    with suppress(ValueError):
+        return None if parse_utc_ms(text) is None else date.fromisoformat(text.strip())
+    return None
+
+
+def is_day(text: str) -> bool:
+    """Return whether a text names a whole day, by its date or as `today`, `yesterday` or `tomorrow`."""
+    return parse_date(text) is not None or text.strip().lower() in DAY_OFFSETS
+
+
 def parse_relative_ms(text: str, now_ms: int, *, implies_ago: bool = False) -> int | None:
     """Resolve `now`, `18h ago`, or `today`, `yesterday` and `tomorrow` (midnight UTC); None for any other text.
 
@@ -66,8 +78,8 @@ def parse_relative_ms(text: str, now_ms: int, *, implies_ago: bool = False) -> i
     word = text.strip().lower()
     if word == "now":
         return now_ms
-    if word in _DAY_OFFSETS:
-        return (now_ms // MS_PER["d"] + _DAY_OFFSETS[word]) * MS_PER["d"]
+    if word in DAY_OFFSETS:
+        return (now_ms // MS_PER["d"] + DAY_OFFSETS[word]) * MS_PER["d"]
     if implies_ago or word.endswith(" ago"):
         with suppress(BadDuration):
             return max(0, now_ms - parse_duration_ms(text.strip().removesuffix(" ago")))
@@ -81,16 +93,16 @@ def _parse_datetime(text: str, key: Key) -> datetime:
     match = _TIMESTAMP.fullmatch(text)
     if match is None:
         raise ValueError(f"is not a valid timestamp; {_EXAMPLES}")
-    date, time, offset = match.groups("")
+    day, time, offset = match.groups("")
     try:
-        parsed = datetime.fromisoformat(f"{date}T{time or '00:00'}{offset.replace('UTC', 'Z')}")
+        parsed = datetime.fromisoformat(f"{day}T{time or '00:00'}{offset.replace('UTC', 'Z')}")
     except ValueError:
         raise ValueError(f"is not a valid timestamp; {_EXAMPLES}") from None
     if not time and key == "origin":
         # Near midnight, a clock change would move the interval's runs to another date.
-        raise ValueError(f"has no time of day; add a time in the day, such as {date}T09:00:00")
+        raise ValueError(f"has no time of day; add a time in the day, such as {day}T09:00:00")
     if not time and key != "start":
-        raise ValueError(f"has no time of day; write {date}T00:00:00 for its start or {date}T23:59:59 for its end")
+        raise ValueError(f"has no time of day; write {day}T00:00:00 for its start or {day}T23:59:59 for its end")
     return parsed
 
 

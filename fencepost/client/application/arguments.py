@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from typing import Final, TypeAlias, get_args
 
 from fencepost.client.application.encoding.task_arguments import base64_arguments, encode_arguments
@@ -84,12 +84,15 @@ def to_timestamp(name: str, moment: object) -> str | None:
     return moment.astimezone(UTC).isoformat(timespec="milliseconds")
 
 
-def to_time_range(since: datetime, until: datetime) -> tuple[str, str]:
-    """Like `to_timestamp`, for two bounds that are both required."""
-    first, last = to_timestamp("since", since), to_timestamp("until", until)
-    if first is None or last is None:
-        raise TypeError("since and until must be datetimes, not None")
-    return first, last
+def to_time_range(since: date, until: date) -> tuple[str, str]:
+    """Like `to_timestamp`, for two required bounds of a schedule's times, which may also be whole dates."""
+    return _to_bound("since", since), _to_bound("until", until)
+
+
+def _to_bound(name: str, bound: date) -> str:
+    if not isinstance(bound, date):
+        raise TypeError(f"{name} must be a datetime or a date, not {type(bound).__name__}")
+    return str(to_timestamp(name, bound)) if isinstance(bound, datetime) else bound.isoformat()
 
 
 def checked_run_id(run_id: str) -> str:

@@ -8,7 +8,7 @@ from fencepost.client import api
 from fencepost.console.chains import Fetch
 from fencepost.console.filters import to_utc
 from fencepost.models.schedules import BackfillBody
-from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.calendar.timestamps import parse_date, parse_utc_ms
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import MAX_MOVE_MS
 
@@ -40,6 +40,8 @@ async def with_scheduled_range(form: Mapping[str, str], fetch: Fetch) -> Mapping
     first_ms, last_ms = parse_utc_ms(body.first), parse_utc_ms(body.last)
     if "in" not in form or body.force or first_ms is None or last_ms is None or last_ms < first_ms:
         return form
+    if parse_date(body.first) or parse_date(body.last):
+        return form  # a date selects by the scheduled date
     found = await fetch(api.schedules(schedule=form["schedule"]))
     row = next(iter(found.rows), None)
     if row is None or not row.enabled:

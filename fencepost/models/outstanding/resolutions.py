@@ -106,8 +106,9 @@ class ResolveRangeBody(
     """Body of POST /v1/resolve/range, which requires the parameter `because` unless it is a dry run.
 
     Attributes:
-        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
-        last: end of the range, inclusive.
+        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset. A date without a time is that
+            whole day in the schedule's zone.
+        last: end of the range, inclusive; written like `from`. Today's date ends now.
         outcome: as for a single run.
         dry_run: report the effect without changing anything.
         unless_resolved: keep any existing resolution instead of replacing it. It does not affect `undo`.

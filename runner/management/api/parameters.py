@@ -16,7 +16,7 @@ from fencepost.models.recovery.attestations import AttestBody, AttestHostBody, A
 from fencepost.models.recovery.restored import AttestRestoredBody
 from fencepost.models.rerun.marks import is_mark
 from fencepost.models.runs import RerunBody
-from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
+from fencepost.runner.calendar.timestamps import is_day, parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.tables.cursors import InvalidCursor
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.access.permissions import require_access
@@ -74,7 +74,7 @@ def _parse_value(name: str, text: str, schema: Mapping[str, Any]) -> object:
         case {"pattern": _}:  # only `FullName` has one
             split_name(text, name)
         case _:
-            if TIME in schema:
+            if TIME in schema and not _is_scheduled_day(name, text):
                 parse_timestamp(text, name)
     return text
 
@@ -142,11 +142,16 @@ def resolve_relative_times(request: Request, model: type, now_ms: int) -> Reques
     """Return a request with `yesterday`, `18h ago` and the like replaced by timestamps, where `model` has a time."""
     resolved: dict[str, str] = {}
     for name, schema in query_schema(model).items():
-        if TIME in schema and name in request.query:
+        if TIME in schema and name in request.query and not _is_scheduled_day(name, request.query[name]):
             at_ms = parse_relative_ms(request.query[name], now_ms, implies_ago=schema[TIME] == "past")
             if at_ms is not None:
                 resolved[name] = format_timestamp(at_ms)
     return replace(request, query={**request.query, **resolved}) if resolved else request
+
+
+def _is_scheduled_day(parameter: str, text: str) -> bool:
+    """Return whether a time is a day in a schedule's zone, which only `schedules.time_ranges` can resolve."""
+    return parameter in {"from", "to"} and is_day(text)
 
 
 def parse_before[M](text: str | None, parse: Callable[[str], M], parameter: str = "before") -> M | None:

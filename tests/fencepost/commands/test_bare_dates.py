@@ -1,7 +1,13 @@
-"""A date means midnight UTC. A change warns if whole days in the schedule's zone would select other work."""
+"""In `--from` and `--to`, a date is a whole scheduled date. In `--since` and `--until`, it is midnight UTC."""
+
+import json
+from datetime import date, datetime, time, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
 
+import fencepost
+import fencepost.testing
 from fencepost.errors import Exit
 from tests.support.item_commands import command_of
 from tests.support.occurrences import HARMLESS
@@ -9,7 +15,6 @@ from tests.support.required import BANK, Site, schedule, site_with
 
 DAY = 24 * 60
 """Minutes. The site starts at midnight UTC on 1 January 2026."""
-DATES = "--from 2026-01-02 --to 2026-01-04"
 RESOLVE = "resolve demo/payout {} --done --because 'paid by hand'"
 
 
@@ -29,76 +34,78 @@ def days_paid(site):
     return [1 + minute // DAY for _, minute in site.work()]
 
 
-@pytest.mark.parametrize("option", ["", " --dry-run"])
-async def test_a_resolution_names_the_last_day_and_its_bounds_keep_that_day_from_being_paid_again(option):
-    site = await missed()
-    printed = await site.cli(RESOLVE.format(DATES) + option)
-    assert printed.code is Exit.DONE
-    assert "leaves out demo/payout of 2026-01-04T06:00:00Z; for whole days in UTC" in printed.err
-    assert "2026-01-04" not in printed.out, "the date keeps its meaning"
-    assert (await site.cli(RESOLVE.format(whole_days(printed.err)))).err == ""
+async def test_a_resolution_closes_the_evenings_that_it_names():
+    site = await missed("0 21 * * *", 2 * 60, timezone="America/New_York")  # from 31 December, in New York
+    assert (await site.cli(RESOLVE.format("--from 2026-01-01 --to 2026-01-02"))).err == ""
     for item in await site.items():
         await site.cli(command_of(item))
-    assert days_paid(site) == [1, 5]
-
-
-async def test_a_resolution_names_a_last_day_that_has_a_run():
-    site = await site_with(schedule(cron="0 6 * * *"))
-    site.skip(DAY + 6 * 60, DAY + 6 * 60)
-    last = site.fail(site.due(3 * DAY + 6 * 60))
-    site.succeed(site.due(4 * DAY + 6 * 60))
-    printed = await site.cli(RESOLVE.format(DATES))
-    assert "leaves out demo/payout of 2026-01-04T06:00:00Z;" in printed.err
-    assert f"give its ID, {last}" in (await site.cli(RESOLVE.format(whole_days(printed.err)))).out
-
-
-async def test_a_backfill_at_midnight_in_berlin_names_the_first_day():
-    site = await missed("0 0 * * *", 23 * 60, timezone="Europe/Berlin")
-    printed = await site.cli(f"backfill demo/payout {DATES} --include-skipped --dry-run")
-    assert "leaves out demo/payout of 2026-01-01T23:00:00Z;" in printed.err
-    assert whole_days(printed.err) == "--from 2026-01-02T00:00:00+01:00 --to 2026-01-04T23:59:59.999+01:00"
-    await site.cli(f"backfill demo/payout {whole_days(printed.err)} --include-skipped")
-    assert days_paid(site) == [1, 2, 3]
-
-
-async def test_an_evening_in_new_york_is_included_from_the_day_before():
-    site = await missed("0 21 * * *", 2 * 60, timezone="America/New_York")
-    printed = await site.cli("backfill demo/payout --from 2026-01-02 --to 2026-01-03T12:00Z --include-skipped")
-    assert "so this includes demo/payout of 2026-01-02T02:00:00Z;" in printed.err
-    assert days_paid(site) == [2, 3]
+    assert days_paid(site) == [1, 4, 5]
 
 
 async def test_a_dependant_has_the_zone_of_its_upstream():
     site = await site_with(schedule("load", cron="0 0 * * *", timezone="Europe/Berlin"), schedule(after="load"))
     site.skip(23 * 60, 23 * 60, name="load")
     site.clock.now_ms = site.at_ms(5 * DAY)
-    printed = await site.cli(RESOLVE.format("--from 2026-01-02 --to 2026-01-02T12:00Z"))
-    assert "leaves out demo/payout of 2026-01-01T23:00:00Z; for whole days in Europe/Berlin" in printed.err
+    assert "2026-01-01T23:00:00Z" in (await site.cli(RESOLVE.format("--from 2026-01-02 --to 2026-01-02"))).out
 
 
-async def test_the_days_of_a_pause_are_named_too():
-    site = await site_with(schedule(cron="0 6 * * *"))
-    await site.named("/v1/disable")
-    site.clock.now_ms = site.at_ms(5 * DAY)
-    printed = await site.cli(RESOLVE.format("--from 2026-01-01 --to 2026-01-03"))
-    assert "leaves out demo/payout of 2026-01-03T06:00:00Z;" in printed.err
+@pytest.mark.parametrize("bounds", ["--from 2026-01-04 --to 2026-01-04", "--to 2026-01-04", "--from today --to today"])
+async def test_why_explains_one_local_day(bounds):
+    site = await missed("0 21 * * *", 2 * 60, timezone="America/New_York")
+    printed = await site.cli(f"why demo/payout {bounds} --json")
+    assert printed.err == ""
+    assert [each["at"] for each in json.loads(printed.out)] == ["2026-01-05T02:00:00Z"]
 
 
-async def test_nothing_is_said_if_both_readings_select_the_same_work():
-    site = await missed("0 0 * * *", DAY)
-    assert (await site.cli(f"backfill demo/payout {DATES} --include-skipped --dry-run")).err == ""
-    site = await missed()
-    await site.cli(RESOLVE.format("--from 2026-01-04T06:00Z --to 2026-01-04T06:00Z"))
-    assert (await site.cli(f"backfill demo/payout {DATES} --include-skipped")).err == ""
-    assert "midnight" not in (await site.cli("disable demo/payout --until 2026-02-01")).err
+class Paused:
+    """A daily payout that is paused from the start of a day."""
+
+    def __init__(self, monkeypatch, first, **times):
+        monkeypatch.setattr("fencepost.worker.task._tasks", {})
+        monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+        self.paid = []
+        fencepost.task("pay")(self._pay)
+        self.client = fencepost.testing.Client(now=datetime.combine(first, time(), ZoneInfo(times["timezone"])))
+        self.client.put_schedule("shop/pay", task="pay", **times)
+        self.client.pause("shop/pay")
+
+    def _pay(self, run: fencepost.Run):
+        self.paid.append(run.local_time.day)
+
+    def backfill(self, since, until):
+        self.client.resume("shop/pay")
+        self.client.backfill("shop/pay", since=since, until=until)
+        self.client.advance(60)
+        return self.paid
 
 
-async def test_a_day_with_too_many_occurrences_to_list_still_warns_and_does_not_fail():
-    site = await site_with()
-    site.skip(1, 3 * DAY)
-    printed = await site.cli("backfill demo/payout --from 2026-01-01T23:59Z --to 2026-01-02 --include-skipped")
-    assert (printed.code, len(site.work())) == (Exit.DONE, 2)
-    assert "write --to 2026-01-02T23:59:59.999Z" in printed.err
+# The clocks go forward on 28 March, in Nuuk at 23:00 on the day before.
+@pytest.mark.parametrize(
+    ("cron", "zone"),
+    [("0 0 * * *", "Europe/Berlin"), ("59 23 * * *", "Pacific/Kiritimati"), ("30 23 * * *", "America/Nuuk")],
+)
+@pytest.mark.parametrize("first", [26, 28])
+def test_a_backfill_runs_the_dates_that_its_jobs_receive(monkeypatch, cron, zone, first):
+    shop = Paused(monkeypatch, date(2027, 3, 24), cron=cron, timezone=zone)
+    shop.client.advance(timedelta(days=8))
+    assert shop.backfill(date(2027, 3, first), date(2027, 3, first + 1)) == [first, first + 1]
+
+
+def test_today_ends_now(monkeypatch):
+    shop = Paused(monkeypatch, date(2027, 3, 1), cron="0 6,9,18 * * *", timezone="Asia/Tokyo")
+    shop.client.advance(timedelta(days=1, hours=12))
+    today = date(2027, 3, 2)
+    assert shop.backfill(today, today) == [2, 2]
+    assert not shop.client.resolve_range("shop/pay", "done", since=today, until=today, because="paid").changed
+    with pytest.raises(fencepost.Refused):
+        shop.client.resolve_range("shop/pay", "done", since=today, until=date(2027, 3, 3), because="paid")
+
+
+def test_the_days_of_a_pause_have_a_zone_that_was_set_later(monkeypatch):
+    shop = Paused(monkeypatch, date(2027, 3, 1), cron="0 6 * * *", timezone="America/New_York")
+    shop.client.advance(timedelta(days=6))
+    shop.client.put_schedule("shop/pay", task="pay", cron="0 6 * * *", timezone="Asia/Tokyo")
+    assert shop.backfill(date(2027, 3, 3), date(2027, 3, 4)) == [3, 4]
 
 
 @pytest.mark.parametrize("command", ["rerun", "rerun --dry-run", "resolve --done --because paid"])
@@ -129,7 +136,7 @@ async def test_a_redelivery_names_failed_and_missed_webhooks():
     assert "would send 2" in (await site.cli(f"redeliver --endpoint demo/bank {whole_days(printed.err)} --dry-run")).out
 
 
-@pytest.mark.parametrize("command", ["runs --until", "jobs --until", "why demo/payout --to"])
+@pytest.mark.parametrize("command", ["runs --until", "jobs --until"])
 async def test_a_list_that_ends_at_a_date_says_how_to_include_that_day(command):
     site = await site_with(schedule(cron="0 6 * * *"))
     site.fail(site.due(6 * 60))

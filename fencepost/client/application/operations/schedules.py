@@ -4,7 +4,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import datetime
+from datetime import date, datetime
 from typing import Unpack
 
 import msgspec
@@ -181,8 +181,8 @@ class ScheduleOperations(BaseOperations):
         self,
         schedule: str,
         *,
-        since: datetime,
-        until: datetime,
+        since: datetime | date,
+        until: datetime | date,
         include_skipped: bool = False,
         force: bool = False,
         succeeded: bool = False,
@@ -193,7 +193,7 @@ class ScheduleOperations(BaseOperations):
         Those that it does not run are in the result's `left`, each with the reason.
 
         Args:
-            since: with `until`, bounds the scheduled time, inclusively.
+            since: with `until`, bounds the scheduled time, inclusively. A date is a whole day in the schedule's zone.
             include_skipped: also run occurrences that were skipped, except by an exclusion or a shadow schedule.
             force: also run those that may already have run: pruned, before a restore, or served by an earlier trigger.
             succeeded: like `force`, and even if a worker reported after a restore that their work succeeded.
@@ -233,8 +233,8 @@ class ScheduleOperations(BaseOperations):
         schedule: str,
         outcome: Decision,
         *,
-        since: datetime,
-        until: datetime,
+        since: datetime | date,
+        until: datetime | date,
         because: str,
         key: str | None = None,
     ) -> Steps[ResolveRangeResult]:
@@ -242,7 +242,7 @@ class ScheduleOperations(BaseOperations):
 
         Args:
             schedule: `NAMESPACE/NAME`.
-            since: with `until`, bounds the scheduled time, inclusively. Runs in the range are in the result's `left`.
+            since: with `until`, bounds the scheduled time, as in `backfill`. Runs in the range are in the result's `left`.
 
         Raises:
             Refused: the range ends in the future, or an occurrence in it has yet to be planned.

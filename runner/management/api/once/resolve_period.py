@@ -30,7 +30,7 @@ from fencepost.runner.management.api.once.named_period import check_not_too_far,
 from fencepost.runner.management.api.outstanding.resolve_range import change_with_advice, locate_cuts
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
-from fencepost.runner.management.api.rerun.backfill import ScheduleRange
+from fencepost.runner.management.api.schedules.time_ranges import ScheduleRange
 from fencepost.runner.management.forms.advice import Advice
 
 

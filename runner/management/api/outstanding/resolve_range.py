@@ -28,16 +28,13 @@ from fencepost.runner.management.advice.outstanding.dependant_backfills import b
 from fencepost.runner.management.advice.outstanding.max_runs_warning import uncounted_work_warnings
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.dry_run import dry_run
+from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, ReadContext
-from fencepost.runner.management.api.rerun.backfill import (
-    ScheduleRange,
-    parse_range,
-    too_many_occurrences,
-    unprocessable,
-)
+from fencepost.runner.management.api.rerun.backfill import too_many_occurrences, unprocessable
 from fencepost.runner.management.api.schedules import calendar_evidence
 from fencepost.runner.management.api.schedules.calendar_evidence import STEP
+from fencepost.runner.management.api.schedules.time_ranges import RequestedRange, ScheduleRange
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.planning.shift.moves import due_until_ms, placements, upcoming
 
@@ -48,26 +45,33 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
     Raises:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
-    span = parse_range(body.namespace, body.name, body.first, body.last)
-    op = ResolveRange(UNSENT, span.namespace, span.name, body.outcome, span.first_ms, span.last_ms)
-    if body.unless_resolved:
-        op = replace(op, unless_resolved=True)
+    requested = RequestedRange(body.namespace, body.name, body.first, body.last)
+    requested.validate()
+
+    def read_op(commit: Commit) -> ResolveRange:
+        span = requested.times(commit.tables, commit.now_ms, today_ends_now=True)
+        op = ResolveRange(UNSENT, span.namespace, span.name, body.outcome, span.first_ms, span.last_ms)
+        return replace(op, unless_resolved=True) if body.unless_resolved else op
+
+    def complete_op(commit: Commit) -> Sliced[ResolveRange]:
+        return _complete_op(commit, read_op(commit), principal)
 
     def preview(db: sqlite3.Connection, context: ReadContext) -> Sliced[RangePreview]:
-        complete = yield from _complete_op(context.commit(db), op, span, principal)
+        complete = yield from complete_op(context.commit(db))
         db = yield
         report = dry_run(context.commit(db), complete, principal, check_range).report()
         return convert(report | _warning_fields(db, complete, report), RangePreview)
 
     def prepare(db: sqlite3.Connection, context: ReadContext) -> Sliced[Change]:
-        complete = yield from _complete_op(context.commit(db), op, span, principal)
+        complete = yield from complete_op(context.commit(db))
         db = yield
         commit = context.commit(db)
         return change_with_advice(commit, complete, dry_run(commit, complete, principal, check_range).report())
 
     def repeat(db: sqlite3.Connection, context: ReadContext, stored: OpResult) -> Change:
         """Return the change that gets a key's stored result, with its advice, which is not stored."""
-        return change_with_advice(context.commit(db), op, stored.detail)
+        commit = context.commit(db)
+        return change_with_advice(commit, read_op(commit), stored.detail)
 
     return Read(preview) if body.dry_run else DeferredChange(prepare, retry=repeat)
 
@@ -103,12 +107,15 @@ def _spans_done(op: ResolveRange, report: Mapping[str, Any]) -> list[ScheduleRan
         changed = convert(report.get("changed"), list[OccurrencesForm])
     except ValidationError:  # the key has a refusal, or the result of another request
         return []
-    return [parse_range(op.namespace, op.name, each.first, each.last) for each in changed]
+    return [
+        ScheduleRange(op.namespace, op.name, parse_timestamp(each.first, "from"), parse_timestamp(each.last, "to"))
+        for each in changed
+    ]
 
 
-def _complete_op(commit: Commit, op: ResolveRange, span: ScheduleRange, principal: Principal) -> Sliced[ResolveRange]:
+def _complete_op(commit: Commit, op: ResolveRange, principal: Principal) -> Sliced[ResolveRange]:
     """Read the schedule and its records in the range, and add what only the calendar knows about them."""
-    db = commit.tables
+    db, span = commit.tables, ScheduleRange(op.namespace, op.name, op.first_ms, op.last_ms)
     schedule = queries.schedule_named(db, span.namespace, span.name)
     if schedule is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)

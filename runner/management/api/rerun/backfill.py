@@ -44,26 +44,17 @@ from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action, examine_occurrences
 from fencepost.runner.management.api.dependants import held_back
 from fencepost.runner.management.api.dry_run import dry_run
-from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
+from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.schedules import calendar_evidence
 from fencepost.runner.management.api.schedules.calendar_evidence import STEP
+from fencepost.runner.management.api.schedules.time_ranges import RequestedRange, ScheduleRange
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.workers.fleet import Fleet
 
 _MAY_REPORT_SUCCESS: Final = (RunState.SUCCEEDED, RunState.QUIESCED, RunState.CANCELLED)
-
-
-@dataclass(frozen=True, slots=True)
-class ScheduleRange:
-    """A schedule and an inclusive time range."""
-
-    namespace: str
-    name: str
-    first_ms: int
-    last_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,18 +65,6 @@ class Occurrences:
     unplanned: tuple[Unplanned, ...]
 
 
-def parse_range(namespace: str, name: str, first: str, last: str) -> ScheduleRange:
-    """Parse the `from` and `to` of a request.
-
-    Raises:
-        Problem: 400 for an invalid timestamp or a reversed range.
-    """
-    span = ScheduleRange(namespace, name, parse_timestamp(first, "from"), parse_timestamp(last, "to"))
-    if span.last_ms < span.first_ms:
-        raise bad_request(f"to {last!r} is before from {first!r}; swap them.")
-    return span
-
-
 def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     """Return the dry run or the change that a backfill request asks for.
 
@@ -93,17 +72,25 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
     body = replace(body, force=body.force or body.succeeded)
-    span = parse_range(body.namespace, body.name, body.first, body.last)
+    _requested_range(body).validate()
     if body.dry_run:
-        return Read(partial(_rehearse, body=body, span=span, principal=principal))
-    return DeferredChange(partial(_prepare, body=body, span=span), retry=partial(_prepare_retry, body, span))
+        return Read(partial(_rehearse, body=body, principal=principal))
+    return DeferredChange(partial(_prepare, body=body), retry=partial(_prepare_retry, body))
+
+
+def _requested_range(body: BackfillBody) -> RequestedRange:
+    return RequestedRange(body.namespace, body.name, body.first, body.last)
+
+
+def _read_span(db: sqlite3.Connection, context: ReadContext, body: BackfillBody) -> ScheduleRange:
+    return _requested_range(body).times(db, context.commit(db).now_ms, today_ends_now=True)
 
 
 def _prepare_retry(
-    body: BackfillBody, span: ScheduleRange, db: sqlite3.Connection, context: ReadContext, stored: OpResult
+    body: BackfillBody, db: sqlite3.Connection, context: ReadContext, stored: OpResult
 ) -> Sliced[Change]:
     """Return an empty operation, which gets the key's stored result, with the warnings, which are not stored."""
-    caution, held = None, list[str]()
+    span, caution, held = _read_span(db, context, body), None, list[str]()
     # The key may have been used for another kind of change, which the operation then refuses.
     is_backfill = stored.kind == "done" and {"schedule_id", "runs"} <= stored.detail.keys()
     schedule = queries.schedule(db, stored.detail["schedule_id"]) if is_backfill else None
@@ -166,7 +153,8 @@ def _build_op(
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
         raise too_many_occurrences(span, everything[MAX_WAITING])
-    overrides_holder = body.force and span.first_ms == span.last_ms and schedule.once_history is not None
+    is_single = span.first_ms == span.last_ms or body.first == body.last
+    overrides_holder = body.force and is_single and schedule.once_history is not None
     op = Backfill(
         UNSENT,
         span.namespace,
@@ -216,8 +204,8 @@ def _select(
     return commit, schedule, _complete_op(commit, context.fleet(), op, schedule, planned)
 
 
-def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange) -> Sliced[Change]:
-    commit, schedule, op = yield from _select(db, context, body, span)
+def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody) -> Sliced[Change]:
+    commit, schedule, op = yield from _select(db, context, body, _read_span(db, context, body))
     if isinstance(checked := check_backfill(commit, op), OpResult):
         return _change(op, None, [])
     _, selection = checked
@@ -227,8 +215,9 @@ def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, s
 
 
 def _rehearse(
-    db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange, principal: Principal
+    db: sqlite3.Connection, context: ReadContext, body: BackfillBody, principal: Principal
 ) -> Sliced[BackfillForm]:
+    span = _read_span(db, context, body)
     commit, schedule, op = yield from _select(db, context, body, span)
     _, selection = dry_run(commit, op, principal, check_backfill)
     mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))

@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
@@ -76,10 +77,7 @@ def get_upcoming(request: Request, query: UpcomingQuery) -> ParsedRequest:
 
 @router.get(EXPLAIN_RANGE)
 def get_why(request: Request, query: WhyQuery) -> ParsedRequest:
-    if query.first is None:
-        return why.explain_range(why.last_day(query.namespace, query.name, query.last), request.principal, newest=True)
-    span = backfill.parse_range(query.namespace, query.name, query.first, query.last)
-    return why.explain_range(span, request.principal)
+    return Read(partial(why.explain_range, query=query, principal=request.principal))
 
 
 @router.post(BACKFILL_SCHEDULE, preview=BackfillForm)

@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType, structs
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.common import ActionForm, Launch
+from fencepost.models.queries import WhyQuery
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -33,15 +34,11 @@ from fencepost.runner.management.api.access.permissions import may_read_output, 
 from fencepost.runner.management.api.dependants.dependency_chains import Chain, DependencyChains, describe_slot_holder
 from fencepost.runner.management.api.parameters import parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.api.request_kinds import Read, ReadContext
-from fencepost.runner.management.api.rerun.backfill import (
-    ScheduleRange,
-    parse_range,
-    too_many_occurrences,
-    unprocessable,
-)
+from fencepost.runner.management.api.request_kinds import ReadContext
+from fencepost.runner.management.api.rerun.backfill import too_many_occurrences, unprocessable
 from fencepost.runner.management.api.schedules import calendar_evidence
 from fencepost.runner.management.api.schedules.calendar_evidence import STEP
+from fencepost.runner.management.api.schedules.time_ranges import RequestedRange, ScheduleRange
 from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
@@ -76,26 +73,19 @@ class _Calendar:
     reproduced: frozenset[int]
 
 
-def last_day(namespace: str, name: str, last: str) -> ScheduleRange:
-    """Return the 24 hours that end at `last`, or raise a 400."""
-    span = parse_range(namespace, name, last, last)
-    return replace(span, first_ms=span.last_ms - DAY_MS)
-
-
-def explain_range(span: ScheduleRange, principal: Principal, *, newest: bool = False) -> Read:
-    """Return the read that explains why each of a schedule's occurrences in a time range ran or did not.
-
-    Args:
-        newest: truncate a range with too many occurrences to the latest ones, instead of refusing it.
-    """
-    return Read(partial(_explain, span=span, principal=principal, newest=newest))
-
-
-def _explain(
-    db: sqlite3.Connection, context: ReadContext, span: ScheduleRange, principal: Principal, *, newest: bool
+def explain_range(
+    db: sqlite3.Connection, context: ReadContext, query: WhyQuery, principal: Principal
 ) -> Sliced[list[WhyForm]]:
-    """Read the schedule and its upstream chain, enumerate its occurrences in the span, and explain them."""
-    row = visible_schedule(db, principal, (span.namespace, span.name))
+    """Explain why each of a schedule's occurrences in a time range ran or did not.
+
+    Without a start, the range is the last day. If that has too many occurrences, it is cut to the latest ones.
+    """
+    row, newest = visible_schedule(db, principal, (query.namespace, query.name)), query.first is None
+    span = RequestedRange(query.namespace, query.name, query.first or query.last, query.last).times(
+        db, context.now_ms()
+    )
+    if newest and span.first_ms == span.last_ms:  # a date is a day already
+        span = replace(span, first_ms=span.last_ms - DAY_MS)
     chains = DependencyChains(db, context.diagnoser(db))
     chain = chains.chain_of(row)
     if newest:

@@ -54,8 +54,6 @@ def test_a_range_is_previewed_and_a_backfill_says_that_it_passes_over_it(shop):
     daily = {"namespace": "shop", "name": "pay", "cron": "0 3 * * *", "command": {"argv": ["true"]}}
     shop.post("/v1/apply", {"schedules": [daily]})
     span = "shop/pay --from 2026-03-01T00:00Z --to 2026-03-02T00:00Z"
-    one_day = "shop/pay --from 2026-03-01 --to 2026-03-01"
-    assert "leaves out shop/pay of 2026-03-01T03:00:00Z" in shop.cli(f"resolve {one_day} --done --dry-run")
     assert "filters select only runs" in shop.cli("resolve --schedule shop/pay --state Skipped --done --dry-run")
     assert shop.cli(f"resolve {span} --done --dry-run") == "would change: 2026-03-01T03:00:00Z (unrecorded)"
     assert shop.cli(f"resolve {span} --done --because cron") == "done\nchanged: 2026-03-01T03:00:00Z (unrecorded)"
