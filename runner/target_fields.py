@@ -24,7 +24,7 @@ class Role(Enum):
     SETTING = auto()
     """Work too, because it can select the customer or the account: a variable, a user or an image."""
     LIMIT = auto()
-    """Bounds the work, or decides when to retry it."""
+    """Bounds the work, or decides whether it has failed and when to retry it."""
 
 
 FIELD_ROLES: Final[Mapping[Kind, Mapping[str, Role]]] = {
@@ -38,6 +38,7 @@ FIELD_ROLES: Final[Mapping[Kind, Mapping[str, Role]]] = {
         "nofile": Role.LIMIT,
         "memory_mib": Role.LIMIT,
         "cpu_s": Role.LIMIT,
+        "pipefail": Role.LIMIT,
     },
     "webhook": {
         "endpoint": Role.ACTION,

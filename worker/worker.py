@@ -93,6 +93,7 @@ class Worker:
         own_pod: WorkerPod | None = None,
         left_out: LeftOut | None = None,
         declared: Declarations | None = None,
+        no_pipefail: bool = False,
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
@@ -114,15 +115,15 @@ class Worker:
         self.plan, self._siblings = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), siblings
         self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
         backoff = partial(Backoff, randomness.random, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
-        self._tasks = set[asyncio.Task[object]]()
-        self._permits = PermitRequests(admission, me, backoff())
+        self._tasks, self._permits = set[asyncio.Task[object]](), PermitRequests(admission, me, backoff())
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
         self._adopter = Adopter(engine, ledger) if isinstance(engine, Locator) else None
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
+        offer = Abilities(pools, serves, tasks, users, code_version, host_id, left_out, own_pod, declared, no_pipefail)
         self._poller = Poller(
             occupied=self._occupied,
-            abilities=Abilities(pools, serves, tasks, users, code_version, host_id, left_out, own_pod, declared),
+            abilities=offer,
             ledger=ledger,
             admission=admission,
             incarnation=me,

@@ -897,6 +897,10 @@ components:
             maximum: 1073741824
           - type: 'null'
           default: null
+        pipefail:
+          description: 'a pipeline fails if any of its commands does. It needs `shell`, or an `argv` such as `sh
+            -c LINE`. Default: true if `shell` has a pipeline.'
+          type: boolean
     ConfirmStopped:
       description: 'After a stop request: all of the work has stopped, regardless of its result.'
       type: object

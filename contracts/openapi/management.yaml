@@ -6403,6 +6403,10 @@ components:
           minimum: 1
           maximum: 1073741824
           default: null
+        pipefail:
+          description: 'a pipeline fails if any of its commands does. It needs `shell`, or an `argv` such as `sh
+            -c LINE`. Default: true if `shell` has a pipeline.'
+          type: boolean
     ConditionForm:
       description: A condition that is present now.
       type: object

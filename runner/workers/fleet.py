@@ -17,7 +17,7 @@ from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
-from fencepost.worker.protocol.targets import extensions_of
+from fencepost.worker.protocol.targets import PIPEFAIL_EXTENSION, extensions_of
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.task_policy import NOT_REQUIRED
 
@@ -182,6 +182,9 @@ class Fleet:
         if not any(used <= each.extensions for each in undrained):
             missing, name = ", ".join(sorted(used - undrained[0].extensions)), undrained[0].worker
             message = f"no available worker supports {missing}: upgrade Fencepost on worker {name}"
+            if missing == PIPEFAIL_EXTENSION:
+                fix = f"worker {name} needs Fencepost 0.13.0 or later, and bash on its PATH when it starts"
+                message = f"no available worker can run a pipeline with pipefail: {fix}"
             return TargetProblem("version", kind, message)
         return problem
 

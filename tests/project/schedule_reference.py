@@ -102,6 +102,7 @@ TABLES = {
         "nofile": Key("4096"),
         "memory_mib": Key("2048"),
         "cpu": Key('"10m"'),
+        "pipefail": Key("false", "pipeline", "#pipelines"),
     },
     "TaskTarget": {
         "task": Key('"billing.close-ledger"', "Python task", "../start/python.md"),

@@ -37,7 +37,11 @@ cleanup_stack = ExitStack()
 
 
 def engine(
-    folder: Path, limits: Limits = LIMITS, users: Collection[str] = (), default_user: str | None = None
+    folder: Path,
+    limits: Limits = LIMITS,
+    users: Collection[str] = (),
+    default_user: str | None = None,
+    pipefail_shell=None,
 ) -> CommandEngine:
     """Return a command engine for one worker incarnation, closed when the test finishes."""
     folder.mkdir(exist_ok=True)
@@ -49,6 +53,7 @@ def engine(
         limits=limits,
         users=users,
         default_user=default_user,
+        pipefail_shell=pipefail_shell,
     )
     return cleanup_stack.enter_context(made)
 

@@ -41,7 +41,7 @@ from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
 from fencepost.worker.protocol.offers import MAX_OFFERS
 from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, SlotGroup
-from fencepost.worker.protocol.targets import supported_extensions
+from fencepost.worker.protocol.targets import PIPEFAIL_EXTENSION, supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.protocol.worker_pod import WorkerPod
 from fencepost.worker.timing import Timing
@@ -115,6 +115,7 @@ class Abilities(NamedTuple):
     left_out: LeftOut | None = None
     pod: WorkerPod | None = None
     declared: Declarations | None = None
+    no_pipefail: bool = False
 
 
 class Capacity(NamedTuple):
@@ -160,7 +161,8 @@ class Poller:
         adopter: Adopter | None = None,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
-        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod, self._declared = abilities
+        pools, serves, tasks, users, code_version, self._host, self._left_out, self._pod, self._declared, _ = abilities
+        self._extensions = sorted(supported_extensions() - ({PIPEFAIL_EXTENSION} if abilities.no_pipefail else set()))
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -424,7 +426,7 @@ class Poller:
             places=self._occupied.slot_limits,
             taken=stated.update.taken,
             leaves=self._closing.is_set(),
-            extensions=sorted(supported_extensions()),
+            extensions=self._extensions,
             users=self._users,
             code_version=self._code_version,
             witnessed=self._ledger.witnessed,

@@ -44,6 +44,8 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
         nofile: open file limit per process. Default: the worker's at startup.
         memory_mib: address space limit per process; allocations beyond it fail. Default: unlimited.
         cpu_s: CPU time after which a process is killed. Default: unlimited.
+        pipefail: a pipeline fails if any of its commands does. It needs `shell`, or an `argv` such as `sh -c LINE`.
+            Default: true if `shell` has a pipeline.
     """
 
     argv: Annotated[tuple[str, ...], Meta(min_length=1)]
@@ -55,6 +57,7 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
     nofile: Ordinal | None = None
     memory_mib: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
     cpu_s: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
+    pipefail: bool | UnsetType = UNSET
 
 
 class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="webhook"):
@@ -183,6 +186,8 @@ class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
 
 IDEMPOTENT_EXTENSION: Final = "run.idempotent"
 """Every run requires it, because an edit to `idempotent = false` can follow the launch."""
+PIPEFAIL_EXTENSION: Final = "command.pipefail"
+"""A worker whose host has no shell with that option omits it."""
 
 _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     form.__struct_config__.tag: tuple(field.name for field in fields(form) if field.default is UNSET)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.shared_defaults import COMPUTED, expanded_bytes, unset_tree, without_defaults
-from fencepost.worker.protocol.targets import Target, TaskTarget
+from fencepost.worker.protocol.targets import CommandTarget, Target, TaskTarget
 
 OMIT: Final = "omit"
 SEND: Final = "send"
@@ -90,8 +90,10 @@ def for_older_release(call: TaskTarget) -> TaskTarget:
 
 
 def equivalent_digests(target: Target) -> list[str]:
-    """Return a target's digest, and those under which earlier releases stored the same schedule's call."""
+    """Return a target's digest, and those under which earlier releases stored the same schedule's target."""
     forms = [target, *_earlier_forms(target)] if isinstance(target, TaskTarget) else [target]
+    if isinstance(target, CommandTarget) and target.pipefail:
+        forms.append(replace(target, pipefail=UNSET))
     return list(dict.fromkeys(map(target_digest, forms)))
 
 

@@ -30,6 +30,7 @@ from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.engine.base import Engine, HostEngine
 from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.commands.command import CommandEngine
+from fencepost.worker.engine.commands.pipefail import PipefailShell, find_pipefail_shell
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolation.isolated_tasks import IsolatedTaskEngine, isolated_names
 from fencepost.worker.engine.linux.oom_kills import find_counter, kills_whole_cgroup
@@ -103,9 +104,11 @@ async def open_worker(
     _log_warnings(setup)
     _flush_printed_lines()
     instance = setup.folder.name if setup.config.copies else ""
-    with _withhold_secrets(setup, in_process.calls), _open_engines(setup, in_process, others) as engine:
+    serves_commands = setup.config.serves is None or "command" in setup.config.serves
+    shell = find_pipefail_shell(os.environ.get("PATH")) if serves_commands else None
+    with _withhold_secrets(setup, in_process.calls), _open_engines(setup, in_process, others, shell) as engine:
         async with open_admission(setup.config, instance, setup.clock) as admission:
-            worker = _assemble(setup, engine, admission, pods)
+            worker = _assemble(setup, engine, admission, pods, no_pipefail=serves_commands and shell is None)
             in_process.calls.is_worker_stopping = lambda: worker.is_draining
             in_process.calls.report_leftovers = worker.report_leftovers
             setup.lifespans.on_crash = partial(_stop_after_crash, setup, worker)
@@ -183,7 +186,9 @@ def _withhold_secrets(setup: WorkerSetup, running_calls: Sized) -> Iterator[None
 
 
 @contextmanager
-def _open_engines(setup: WorkerSetup, in_process: TaskEngine, others: Mapping[str, Engine]) -> Iterator[HostEngine]:
+def _open_engines(
+    setup: WorkerSetup, in_process: TaskEngine, others: Mapping[str, Engine], shell: PipefailShell | None
+) -> Iterator[HostEngine]:
     """Combine the engines. An embedded worker starts no supervisor unless it has, or may inherit, isolated tasks."""
     config, folder = setup.config, setup.folder
     if not (others or isolated_names(setup.tasks) or (folder / "keepers").exists()):
@@ -196,6 +201,7 @@ def _open_engines(setup: WorkerSetup, in_process: TaskEngine, others: Mapping[st
         secrets=SecretFiles(config.secrets),
         users=config.users,
         default_user=user_to_switch_to(config, os.geteuid()),
+        pipefail_shell=shell,
     ) as commands:
         lock = folder / LOCK if config.copies else None
         plan = plan_shutdown(config.timing, setup.scope, hands_over=setup.hands_over)
@@ -203,7 +209,9 @@ def _open_engines(setup: WorkerSetup, in_process: TaskEngine, others: Mapping[st
         yield Engines(commands, {**others, "task": in_process, ISOLATED_TASK: isolated}, isolated.names)
 
 
-def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, pods: PodEngine | None) -> Worker:
+def _assemble(
+    setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, pods: PodEngine | None, *, no_pipefail: bool
+) -> Worker:
     config, ledger, folder, clock = setup.config, setup.ledger, setup.folder, setup.clock
     randomness = SystemRandom()
     declared = declared_names()
@@ -229,6 +237,7 @@ def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, 
         host_id=config.host_id,
         own_pod=find_own_pod(socket.gethostname()),
         left_out=left_out(),
+        no_pipefail=no_pipefail,
         declared=Declarations.within_limits(declared, setup.modules) if declared else None,
         hands_over=setup.hands_over,
         host=setup.host,

@@ -223,6 +223,8 @@ class Feature(Enum):
     FORMER_TRIGGERS = 12
     """A schedule's zone history keeps each former trigger while it has room, instead of only the last of each zone."""
 
+    PIPEFAIL = 13
+    """A command can run its shell line with `pipefail`."""
     UNSENT_DELIVERIES = 13
     """The result of submitting or cancelling a webhook job does not count `no_connection` as a possible delivery."""
     ORDERED_ARGUMENTS = 13

@@ -8,9 +8,11 @@ from msgspec import UNSET, Struct
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.schedule_spec import Missed
-from fencepost.worker.protocol.targets import TaskTarget
+from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
-SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {}
+SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
+    (CommandTarget, "pipefail"): Feature.PIPEFAIL,
+}
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 REASONS_SINCE: Final[Mapping[str, Feature]] = {}
 """Likewise for the reasons that a plan can give for a skip."""

@@ -428,6 +428,7 @@ _LIMIT_PATHS: Final = (
     # A path has no wildcard, so the resources of any further containers count as work here.
     *(f"spec.{name}[{index}].resources" for name in CONTAINER_LISTS for index in range(8)),
 )
+"""A new limit changes the indexes on `WORK_KEY`, which then need new names."""
 
 
 def work_key(spec: str) -> str:
@@ -499,10 +500,10 @@ _INDEXES: Final = (
         f" WHERE {IS_SCHEDULE}"
     ),
     (
-        f"CREATE INDEX schedules_by_work_key ON schedules (namespace, {WORK_KEY}, ({SPEC_NOT_IDEMPOTENT}), {PLACEMENT})"
+        f"CREATE INDEX schedules_doing_work ON schedules (namespace, {WORK_KEY}, ({SPEC_NOT_IDEMPOTENT}), {PLACEMENT})"
         f" WHERE {LIVE_SCHEDULE}"
     ),
-    f"CREATE INDEX work_of_set ON schedules (set_name, {WORK_KEY}, namespace) WHERE {PAYMENT_OF_SET}",
+    f"CREATE INDEX set_doing_work ON schedules (set_name, {WORK_KEY}, namespace) WHERE {PAYMENT_OF_SET}",
     f"CREATE INDEX schedules_by_bare_name ON schedules (name, set_name, namespace) WHERE {LIVE_SCHEDULE}",
     # Its last column makes it a covering index.
     (

@@ -21,11 +21,13 @@ RETIRED_INDEXES: Final = (
     "runs_of_target",
     "runs_waiting",
     "schedules_by_target",
+    "schedules_by_work_key",
     "schedules_listed",
     "schedules_of_target",
     "schedules_paused",
     "schedules_sending",
     "schedules_to_endpoint",
+    "work_of_set",
 )
 """Released indexes that no query needs. Never reuse these names.
 

@@ -4,7 +4,7 @@ from msgspec import UNSET
 
 from fencepost.models.definitions import NotifyBody
 from fencepost.runner.management.definitions.policies import InvalidDefinition
-from fencepost.runner.management.definitions.schedule import check_command
+from fencepost.runner.management.definitions.schedule import checked_command
 from fencepost.runner.schedule_spec import CLUSTER_EVENT_KINDS, OnEvents, Retry, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
@@ -16,6 +16,7 @@ def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
     """
     _check_events(body)
     _check_destination(body)
+    command = body.command and checked_command(body.command)
     _check_format(body)
     secret_fields = UNSET if body.routing_key is UNSET else {"routing_key": body.routing_key}
     endpoint = (body.endpoint or "").rpartition("/")[2]
@@ -29,7 +30,7 @@ def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
         pool=body.pool,
         on_unknown="hold" if body.command is None else "release",
         retry=Retry(attempts=None if body.command is None else 1),
-        target=body.command or WebhookTarget(endpoint, "", secret_fields=secret_fields),
+        target=command or WebhookTarget(endpoint, "", secret_fields=secret_fields),
     )
 
 
@@ -59,7 +60,7 @@ def _check_events(body: NotifyBody) -> None:
 
 
 def _check_destination(body: NotifyBody) -> None:
-    """Raise `InvalidDefinition` unless the rule has exactly one valid endpoint or command for its namespace scope."""
+    """Raise `InvalidDefinition` unless the rule has exactly one endpoint or command for its namespace scope."""
     if (body.endpoint is None) is (body.command is None) or (body.namespace is None and body.endpoint is None):
         raise InvalidDefinition(
             (), "set exactly one of endpoint and command; a rule without a namespace needs an endpoint"
@@ -75,8 +76,6 @@ def _check_destination(body: NotifyBody) -> None:
         )
     if body.run_in is not UNSET and not needs_run_in:
         raise InvalidDefinition(("run_in",), 'applies only to a command with namespace = "*"; remove it')
-    if body.command is not None:
-        check_command(body.command)
 
 
 def _check_format(body: NotifyBody) -> None:

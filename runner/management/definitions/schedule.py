@@ -43,6 +43,7 @@ from fencepost.runner.schedule_spec import ScheduleSpec, calendar_ends, last_occ
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.login_sessions import login_session_warning
+from fencepost.worker.protocol.pipelines import shell_line
 from fencepost.worker.protocol.pod_rules import first_violation, probe_warning
 from fencepost.worker.protocol.shared_defaults import (
     MAX_EXPANDED_BYTES,
@@ -148,7 +149,7 @@ def _checked_target(body: ScheduleBody) -> Target:
             )
         match target:
             case CommandTarget():
-                check_command(target)
+                return checked_command(target)
             case TaskTarget():
                 check_call(target)
             case RemoteTarget():
@@ -300,8 +301,8 @@ def _has_nul(*parts: Value) -> bool:
     return any(isinstance(part, str) and "\0" in part for part in parts)
 
 
-def check_command(command: CommandTarget) -> None:
-    """Raise InvalidDefinition for an invalid argv, env, cwd or timeout, a reserved variable or an oversized command."""
+def checked_command(command: CommandTarget) -> CommandTarget:
+    """Return a command in its stored form; raise InvalidDefinition if a field is invalid or the whole is too long."""
     for i, argument in enumerate(command.argv):
         if "\0" in argument or not command.argv[0]:
             raise InvalidDefinition(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")
@@ -315,3 +316,8 @@ def check_command(command: CommandTarget) -> None:
     if len(msgspec.msgpack.encode(command)) > MAX_TARGET_BYTES:
         message = f"argv and env are longer than {MAX_TARGET_BYTES} bytes; put them in a file"
         raise InvalidDefinition(("command",), message)
+    if command.pipefail and shell_line(command.argv) is None:
+        raise InvalidDefinition(
+            ("command", "pipefail"), 'needs command.shell, or an argv such as ["sh", "-c", "a | b"]'
+        )
+    return msgspec.structs.replace(command, pipefail=command.pipefail or msgspec.UNSET)

@@ -24,6 +24,7 @@ from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.worker.protocol.pipelines import has_pipeline
 from fencepost.worker.protocol.targets import CommandTarget
 
 STRING_MAPS: Final = frozenset({"env", "headers"})
@@ -175,14 +176,14 @@ def decode_any_spelling[Body: Struct](raw: bytes, struct: type[Body]) -> Body:
 
 
 def _expand_shell(command: object, keys: Keys) -> object:
-    """Return the command with `shell` rewritten as `argv`; raise `InvalidDefinition` if the command is malformed."""
+    """Return the command with `shell` rewritten as `argv` and `pipefail`; raise `InvalidDefinition` if it is malformed."""
     match command:
         case str() | list():
             raise InvalidDefinition(keys, _COMMAND_HINT)
         case {"shell": _, "argv": _}:
             raise InvalidDefinition((*keys, "shell"), "specify either shell or argv, not both")
         case {"shell": str(line), **rest} if line.strip() and "\0" not in line:
-            return {"argv": [*SHELL, line], **rest}
+            return {"argv": [*SHELL, line], **({"pipefail": True} if has_pipeline(line) else {}), **rest}
         case {"shell": _}:
             raise InvalidDefinition((*keys, "shell"), 'expected a command line without NUL bytes, such as "a | b"')
         case {"argv": str()}:

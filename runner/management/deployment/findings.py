@@ -132,6 +132,12 @@ class Code(StrEnum):
     PERIOD_DONE = auto()
     PERIOD_INHERITED = auto()
 
+    # `pipefail`
+    PIPEFAIL_ADDED = auto()
+    PIPEFAIL_DEFERRED = auto()
+    PIPEFAIL_REMOVED = auto()
+    PIPEFAIL_RETRIES = auto()
+
     # Definitions and workers
     DEFINITION_NOTE = auto()
     MISREAD_BASE64 = auto()
@@ -251,6 +257,11 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.OMITTED_BY_REVIVAL: _WARNING,
     Code.PERIOD_DONE: _NOTE,
     Code.PERIOD_INHERITED: _WARNING,
+    # `pipefail`
+    Code.PIPEFAIL_ADDED: _NOTE,
+    Code.PIPEFAIL_DEFERRED: _NOTE,
+    Code.PIPEFAIL_REMOVED: _NOTE,
+    Code.PIPEFAIL_RETRIES: _REFUSAL,
     # Definitions and workers
     Code.DEFINITION_NOTE: _NOTE,
     Code.MISREAD_BASE64: Rule(Level.REFUSAL, status=422, error_code=BASE64_NOT_DECODED),

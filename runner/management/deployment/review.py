@@ -34,6 +34,7 @@ from fencepost.runner.management.deployment.checks import (
     omissions,
     other_namespaces,
     past_times,
+    pipefail,
     predecessors,
     replacements,
     revivals,
@@ -117,6 +118,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
 
 _SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], Iterable[Finding]]]]] = (
     Check(targets.check_targets, retry=targets.check_targets),
+    Check(pipefail.check_pipefail),
     Check(times.check_calendar_ends, retry=times.check_calendar_ends),
     Check(revivals.check_revivals, retry=revivals.recheck_revivals),
     Check(predecessors.check_predecessors, retry=predecessors.recheck_predecessors),
@@ -197,10 +199,11 @@ def _with_suspects(request: ApplyRequest, op: Apply) -> Sliced[Apply]:
 
 
 def _check_whole_apply(request: ApplyRequest, op: Apply, state: State) -> Report | OpResult:
+    op, deferred = pipefail.defer_pipefail(op, state.commit.version)
     context = _match(request, op, state)
     if isinstance(context, OpResult):
         return context
-    report = Report(context, state.commit.revision)
+    report = Report(context, state.commit.revision, deferred)
     if not context.plan.has_unlisted:
         _run_apply_checks(report, state)
     return report

@@ -167,6 +167,21 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "schedule {schedule}: call: {text};"
         " first deploy a worker that accepts these arguments, or name its code with --tasks."
     ),
+    Code.PIPEFAIL_ADDED: (
+        "{schedule}: its pipeline now fails if any of its commands does, as those before `| head` can;"
+        " to count only the last, set command.pipefail = false"
+    ),
+    Code.PIPEFAIL_DEFERRED: (
+        "{schedule}: only the last command of its pipeline can fail it; apply again at cluster version {version}"
+    ),
+    Code.PIPEFAIL_REMOVED: (
+        "{schedule}: only the last command of its pipeline can now fail it;"
+        " if you did not change the command, upgrade the client and apply again"
+    ),
+    Code.PIPEFAIL_RETRIES: (
+        "{schedule}: its pipeline now fails if any of its commands does, and a retry could repeat work that is not"
+        " idempotent; to prevent that, set retry.attempts = 1, or command.pipefail = false"
+    ),
     # Jobs or the command line report these problems too, so their `text` comes from the code that they share.
     Code.DEFINITION_NOTE: "{text}",
     Code.DUE_TWICE: "schedule {schedule}: {text}.",

@@ -27,6 +27,7 @@ CANONICAL = {
         "argv": ["sh", "-c", "a | b"],
         "env": {"PORT": "8080", "V": "3.10", "ON": "true"},
         "timeout_ms": 900_000,
+        "pipefail": True,
     },
 }
 TOML = f"""{HEAD}trigger = [{{ every = "1h30m" }}, {{ at = 2027-12-25T03:00:00.123456 }}]

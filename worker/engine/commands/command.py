@@ -23,6 +23,7 @@ from fencepost.worker.engine.base import (
 )
 from fencepost.worker.engine.commands.keeper_pool import Keeper, KeeperPool
 from fencepost.worker.engine.commands.leftovers import leftover_warning
+from fencepost.worker.engine.commands.pipefail import PipefailShell, with_pipefail
 from fencepost.worker.engine.commands.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.linux import host
@@ -71,6 +72,7 @@ class CommandEngine:
         limits: Limits | None = None,
         users: Collection[str] = (),
         default_user: str | None = None,
+        pipefail_shell: PipefailShell | None = None,
     ) -> None:
         """Store output and keeper records under `data_dir`.
 
@@ -80,6 +82,7 @@ class CommandEngine:
             default_user: the user of commands that name none; None for the worker's own.
         """
         self._users, self._default_user = frozenset(users), default_user
+        self._pipefail_shell = pipefail_shell
         self._secrets = secrets
         self._output = OutputFolder(data_dir / "output")
         self._disk = DiskSpace(data_dir)
@@ -132,7 +135,7 @@ class CommandEngine:
     def _encode_job(self, claim: Claim, token: int, default_user: str | None, *, expires_at_s: float) -> bytes:
         """Resolve a claim's environment and secrets and encode the `Job` for a keeper. Raises Refused.
 
-        A job is refused for an unusable secret, a user that is not allowed, or a size over `MAX_JOB_BYTES`.
+        A job is refused for an unusable secret, a user that is not allowed, a missing shell, or a size over `MAX_JOB_BYTES`.
         """
         binding, target = claim.binding, claim.target
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
@@ -144,7 +147,7 @@ class CommandEngine:
         job = Job(
             run_id=binding.run_id,
             attempt=binding.attempt,
-            argv=list(target.argv),
+            argv=with_pipefail(target.argv, self._pipefail_shell) if target.pipefail else list(target.argv),
             env={**_merge_environment(self._host_env, job_env, user), **identity},
             cwd=target.cwd,
             timeout_s=target.timeout_ms / 1000 if target.timeout_ms is not None else None,

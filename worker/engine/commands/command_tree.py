@@ -10,7 +10,7 @@ from typing import Final
 
 from fencepost.worker.engine.commands.leftovers import find_helpers, leftover_warning, list_names, name_processes
 from fencepost.worker.engine.commands.record import MAX_MESSAGE_CHARS, UNSTOPPED, Job, Limits, Record
-from fencepost.worker.engine.commands.script_hints import script_hint
+from fencepost.worker.engine.commands.script_hints import broken_pipe_hint, script_hint
 from fencepost.worker.engine.linux import host
 from fencepost.worker.engine.linux.oom_kills import SAMPLE_S, RecentKills
 from fencepost.worker.engine.output import Stream, tail_text
@@ -108,7 +108,10 @@ class CommandTree:
         record, (out, err) = self._record, self._streams
         record.state, record.trouble = "over", ""
         if (record.cause, record.exit_code) != ("exited", 0):
-            if record.cause == "exited" and (hint := script_hint(self._job)):
+            hint = record.cause == "exited" and (
+                broken_pipe_hint(self._job, record.exit_code) or script_hint(self._job)
+            )
+            if hint:
                 err.annotate(hint)
             record.tail = tail_text(err.last, out.last)
         if record.ended:

@@ -1,4 +1,4 @@
-"""Explains script failures that the kernel and the shell report misleadingly, typically as "not found".
+"""Explains script failures that the kernel and the shell report misleadingly, as "not found" or by a bare number.
 
 Runs in the keeper, after a command has failed. Hints never quote a file: the keeper may read more than the command can.
 """
@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
+from signal import SIGPIPE
 from typing import Final
 
 from fencepost.worker.engine.commands.record import Job
@@ -31,6 +32,16 @@ def script_hint(job: Job) -> str:
     return ""
 
 
+def broken_pipe_hint(job: Job, exit_code: int | None) -> str:
+    """Explain the exit code of a pipeline in which SIGPIPE killed a command; "" for any other failure."""
+    if exit_code != 128 + SIGPIPE or "pipefail" not in job.argv:
+        return ""
+    return (
+        f"exit code {exit_code}: a command of the pipeline was killed because the next one stopped reading, as `| head`"
+        " and `| grep -q` do; if that is intended, write `{ COMMAND || true; } | head`, or set command.pipefail = false"
+    )
+
+
 def _find_scripts(job: Job, argv: list[str]) -> Iterator[tuple[Path, bool]]:
     """Yield the files that a command line runs, and whether each is executed directly rather than read by a shell."""
     if not argv:
@@ -40,7 +51,7 @@ def _find_scripts(job: Job, argv: list[str]) -> Iterator[tuple[Path, bool]]:
     found = program if "/" in program else shutil.which(program, path=job.env.get("PATH", os.defpath))
     if found is not None:
         yield cwd / found, True
-    operand = next((each for each in arguments if not each.startswith("-")), None)
+    operand = next((each for each in arguments if not each.startswith(("-", "+")) and each != "pipefail"), None)
     if Path(program).name not in _SHELLS or operand is None:
         return
     if any(re.fullmatch(r"-[a-z]*c", each) for each in arguments):

@@ -32,7 +32,7 @@ _KEY: Final = "json_extract(wanted.value, '$[0]')"
 _NAMESPACE: Final = "json_extract(wanted.value, '$[1]')"
 _EACH_WANTED: Final = "json_each(:wanted) AS wanted CROSS JOIN schedules INDEXED BY"
 _SAME_WORK: Final = (
-    f"{_EACH_WANTED} schedules_by_work_key WHERE {LIVE_SCHEDULE}"
+    f"{_EACH_WANTED} schedules_doing_work WHERE {LIVE_SCHEDULE}"
     f" AND namespace = {_NAMESPACE} AND {WORK_KEY} = {work_key(_KEY)}"
 )
 _SAME_DIGEST: Final = (
@@ -107,7 +107,7 @@ def find_payment_elsewhere(
 ) -> list[str]:
     """Return a set's schedules that do a definition's work in another of `namespaces`, unless declared idempotent."""
     same_work = (
-        f"SELECT schedule_id FROM {_EACH_WANTED} work_of_set WHERE {PAYMENT_OF_SET} AND set_name = :set_name"
+        f"SELECT schedule_id FROM {_EACH_WANTED} set_doing_work WHERE {PAYMENT_OF_SET} AND set_name = :set_name"
         f" AND {WORK_KEY} = {work_key(_KEY)} AND {_IS_VISIBLE} AND {_NOT_IGNORED}"
     )
     # Unlike `!=`, two ranges pass over the definition's own namespace without reading it.
