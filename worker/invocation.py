@@ -42,7 +42,7 @@ from fencepost.worker.engine.base import (
     WorkRef,
 )
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
-from fencepost.worker.engine.python_tasks.task_attempt import declared_idempotent
+from fencepost.worker.engine.python_tasks.task_attempt import declared_idempotent, is_idempotent
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, mark_of_permit
@@ -58,7 +58,7 @@ from fencepost.worker.ledger.row import (
     StoreOutcome,
     StoreReceipt,
 )
-from fencepost.worker.observation import await_result, kill_work, release_when_durable
+from fencepost.worker.observation import announce_shutdown_to, await_result, kill_work, release_when_durable
 from fencepost.worker.outcome import Receipt, refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
@@ -164,6 +164,10 @@ class Invocation:
         """Whether the work keeps running after this process exits, so that a shutdown may leave it to a successor."""
         return self._is_isolated or TARGET_KINDS[self.kind].outlives_worker
 
+    @property
+    def is_idempotent(self) -> bool:
+        return is_idempotent(self._claim)
+
     async def run(self) -> None:
         """Get the permit, launch the work, wait for it without a time limit, and store the result.
 
@@ -204,6 +208,9 @@ class Invocation:
         async with self._lock:
             await self._store(command)
             self._context.changed()
+
+    def announce_shutdown(self) -> None:
+        announce_shutdown_to(self._work)
 
     def interrupt(self) -> None:
         """Ask the work to stop, now or as soon as it is launched, because a shutdown would kill it unobserved.

@@ -6,6 +6,7 @@ from typing import Final, Protocol, cast
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import (
+    CooperativeWork,
     ExternalWork,
     InterruptibleWork,
     KillableWork,
@@ -54,8 +55,17 @@ class ActiveAttempt(Protocol):
         """Whether the work keeps running after this process exits."""
         ...
 
+    @property
+    def is_idempotent(self) -> bool:
+        """Whether the work is known to be safe to repeat."""
+        ...
+
     async def run(self) -> None:
         """Drive the attempt until its result is stored, however long the work takes."""
+        ...
+
+    def announce_shutdown(self) -> None:
+        """Set `run.cancelled` if the work is a task, so that it can stop where that is safe."""
         ...
 
     def interrupt(self) -> None:
@@ -73,6 +83,12 @@ class ActiveAttempt(Protocol):
     async def fence_if_unlaunched(self, why: str) -> None:
         """Durably bar the attempt from launching, if it has not launched yet. Running work is unaffected."""
         ...
+
+
+def announce_shutdown_to(work: object) -> None:
+    """Implement `ActiveAttempt.announce_shutdown`."""
+    if isinstance(work, CooperativeWork):
+        work.announce_shutdown()
 
 
 def kill_work(work: object) -> bool:
@@ -135,6 +151,7 @@ class ResumedAttempt:
         self.key: Key = (row.binding.run_id, row.binding.attempt)
         self.kind, self.pool = "task" if row.isolated_task else row.kind, row.binding.authority
         self.outlives_worker = True
+        self.is_idempotent = False  # the ledger does not record it
         self._work = work
         self._ledger = ledger
         self._changed = changed
@@ -158,6 +175,9 @@ class ResumedAttempt:
         async with self._lock:
             await self._ledger.step(*self.key, result)
             self._changed()
+
+    def announce_shutdown(self) -> None:
+        announce_shutdown_to(self._work)
 
     def interrupt(self) -> None:
         """Stop the work because its host is shutting down."""

@@ -10,6 +10,8 @@ DEFAULT_GRACE_S: Final = 30.0
 """From SIGTERM to SIGKILL on Kubernetes, ECS and Heroku."""
 _HOST_DRAIN_S: Final = 30.0  # where no platform kills the worker
 _STOP_S: Final = 10.0  # as after a cancellation
+_REPRIEVE_S: Final = 7.0  # of `_STOP_S`, which leaves 3 s for cleanup
+_IDEMPOTENT_DRAIN_S: Final = 4.0  # `docker stop` allows only 10 s, and the worker cannot detect it
 _MARGIN_S: Final = 3.0  # for the signal to arrive, and for an application to finish its own shutdown
 
 
@@ -31,10 +33,12 @@ class ShutdownPlan:
 
     Attributes:
         stops_jobs: commands and isolated tasks would die with the worker, so it stops them.
-        drain_s: how long running work may continue; None for no limit.
-        stop_s: from the stop request until processes are killed.
+        drain_s: how long running work continues before `run.cancelled` is set; None for no limit.
+        stop_s: from then until processes are killed.
         flush_s: the time for final reports.
         linger_s: how long after the signal to keep waiting for work that survives and is not handed over.
+        cleanup_s: a part of `stop_s` that `reprieve_s` must leave.
+        early_s: replaces `drain_s` for idempotent work, if the platform may kill the worker sooner than planned.
     """
 
     stops_jobs: bool
@@ -42,6 +46,18 @@ class ShutdownPlan:
     stop_s: float
     flush_s: float
     linger_s: float = 0.0
+    cleanup_s: float = 0.0
+    early_s: float | None = None
+
+    @property
+    def idempotent_drain_s(self) -> float | None:
+        """How long idempotent work continues before it is interrupted."""
+        return self.early_s or self.drain_s
+
+    @property
+    def reprieve_s(self) -> float:
+        """The part of `stop_s` for which other work continues, because a person must review its interruption."""
+        return min(_REPRIEVE_S * min(1.0, self.stop_s / _STOP_S), self.stop_s - self.cleanup_s)
 
     @property
     def total_s(self) -> float:
@@ -61,13 +77,16 @@ def plan_shutdown(timing: Timing, stopping: Stopping, *, hands_over: bool) -> Sh
     if grace_s is not None:
         return _fit(grace_s, flush_s, timing.host_shutdown_s if stopping is Stopping.HOST else drain_s)
     if stopping is Stopping.HOST:
-        return ShutdownPlan(stops_jobs=True, drain_s=timing.host_shutdown_s, stop_s=_STOP_S, flush_s=2 * flush_s)
+        drain_s = timing.host_shutdown_s
+        stop_s = min(_REPRIEVE_S, drain_s) + _STOP_S  # the host waits, so cleanup keeps its usual time
+        return ShutdownPlan(stops_jobs=True, drain_s=drain_s, stop_s=stop_s, flush_s=2 * flush_s, cleanup_s=_STOP_S)
     stops_jobs = stopping is Stopping.CONTAINER
     if drain_s is not None:
         return ShutdownPlan(stops_jobs, drain_s, stop_s=flush_s, flush_s=flush_s)
     if stopping is Stopping.PROCESS:
         return ShutdownPlan(stops_jobs=False, drain_s=_HOST_DRAIN_S, stop_s=_STOP_S, flush_s=flush_s)
-    return replace(_fit(DEFAULT_GRACE_S, flush_s, None), stops_jobs=stops_jobs)
+    early_s = _IDEMPOTENT_DRAIN_S if stopping is Stopping.CONTAINER else None
+    return replace(_fit(DEFAULT_GRACE_S, flush_s, None), stops_jobs=stops_jobs, early_s=early_s)
 
 
 def _fit(grace_s: float, flush_s: float, max_drain_s: float | None) -> ShutdownPlan:

@@ -47,6 +47,7 @@ class StopRequest:
         has_returned: the function has finished; only its hooks and tracked work can still be running.
         fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
         on_first_read: called when the task first reads `Run.cancelled` as true, unless it was cancelled before that.
+        poll: called when the task reads `Run.cancelled` before it is set. It may set it.
     """
 
     is_set = False
@@ -57,6 +58,7 @@ class StopRequest:
     has_returned = False
     fails_for = ""
     on_first_read: Callable[[], None] | None = None
+    poll: Callable[[], None] | None = None
 
     @property
     def has_reached_task(self) -> bool:
@@ -135,6 +137,8 @@ class Run:
         retried only if it is idempotent.
         """
         request = self._cancelled
+        if not request.is_set and request.poll is not None:
+            request.poll()
         if not request.is_set:
             return False
         if EXITING_HOOKS.get() is not request:

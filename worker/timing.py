@@ -30,8 +30,8 @@ class Timing:
         grant_expiry_s: how long after the first request a permit may be used, at most 60. A later one is forfeited.
         termination_grace_s: the platform's time from SIGTERM to SIGKILL. Unset, 30 s is assumed for a container or
             an embedded worker.
-        drain_s: how long shutdown waits for running work, instead of the wait derived from the grace period. Without a
-            configured grace period, allow `drain_s` + 2 * `flush_s` before SIGKILL.
+        drain_s: how long shutdown waits before it asks running work to stop, instead of the wait derived from the grace
+            period. Without a configured grace period, allow `drain_s` + 2 * `flush_s` before SIGKILL.
         host_shutdown_s: the same when the host shuts down.
         flush_s: how long shutdown then waits for reports to be acknowledged.
         engine_missing_s: how long a remote engine may answer "not found", or a pod's node may be unresponsive, before the

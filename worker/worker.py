@@ -469,14 +469,24 @@ class Worker:
         if awaited := self._attempts_to_await():
             names = [f"{run_id}.{attempt}" for run_id, attempt in awaited]
             _log.info("waiting_for_work", within_s=plan.drain_s, running=len(names), attempts=names[:_MAX_LISTED])
-        drain_s = None if plan.drain_s is None else signalled_s + plan.drain_s - now_s()
-        await self._wait_until_empty(self._attempts_to_await, drain_s)
+        await self._wait_for_work(signalled_s, plan.idempotent_drain_s)
+        for key in self._doomed_attempts():
+            if self._live[key].is_idempotent:
+                self._live[key].interrupt()
+        await self._wait_for_work(signalled_s, plan.drain_s)
+        for key in self._doomed_attempts():
+            self._live[key].announce_shutdown()
+        await self._wait_until_empty(self._doomed_attempts, plan.reprieve_s)
         for key in self._doomed_attempts():
             self._live[key].interrupt()
-        await self._wait_until_empty(self._doomed_attempts, plan.stop_s)
+        await self._wait_until_empty(self._doomed_attempts, plan.stop_s - plan.reprieve_s)
         killed = {key for key in self._doomed_attempts() if self._live[key].kill()}
         await self._wait_until_empty(lambda: killed & self.live, plan.flush_s / 2)
         await self._wait_until_empty(self._attempts_to_await, signalled_s + plan.linger_s - now_s())
+
+    async def _wait_for_work(self, signalled_s: float, drain_s: float | None) -> None:
+        left_s = None if drain_s is None else signalled_s + drain_s - asyncio.get_running_loop().time()
+        await self._wait_until_empty(self._attempts_to_await, left_s)
 
     def _survives(self, active: ActiveAttempt) -> bool:
         """Return whether the attempt's work can keep running after this shutdown."""

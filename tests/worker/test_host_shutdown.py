@@ -38,7 +38,7 @@ def test_a_command_that_finishes_in_time_succeeds(loop, world, adopted):
 @pytest.mark.parametrize("adopted", [False, True])
 def test_a_command_that_outlasts_the_limit_is_stopped_and_reported(loop, world, adopted):
     world.stop_takes_s = 10  # it ignores SIGTERM
-    assert 310 <= shut_down(loop, world, work_s=1e4, adopted=adopted) < 312
+    assert 317 <= shut_down(loop, world, work_s=1e4, adopted=adopted) < 319
     assert (world.owner.attempts[RUN].state, world.alive) == ("Failed", set())
 
 

@@ -115,6 +115,15 @@ class InterruptibleWork(Work, Protocol):
 
 
 @runtime_checkable
+class CooperativeWork(Protocol):
+    """A task, which can be asked to stop without being interrupted."""
+
+    def announce_shutdown(self) -> None:
+        """Set `run.cancelled`, and nothing else. Idempotent, never blocks."""
+        ...
+
+
+@runtime_checkable
 class ExternalWork(Protocol):
     """Work in another system. Having a handle to it does not show that it still exists."""
 

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, Type
 from fencepost.worker.deferred_imports import load_lazy_imports, run_deferred_imports
 from fencepost.worker.engine.isolation.open_files import flush_at_exit
 from fencepost.worker.engine.isolation.task_exit import TaskExit
-from fencepost.worker.engine.isolation.task_signals import TaskSignals
+from fencepost.worker.engine.isolation.task_signals import Drain, TaskSignals
 from fencepost.worker.engine.linux import process_lock
 from fencepost.worker.engine.python_tasks import task_result
 from fencepost.worker.engine.python_tasks.signature import signatures
@@ -63,6 +63,7 @@ class Request(TypedDict):
         forbids_repeat: the task declares `idempotent=False` in the worker's code.
         unset: as in the target.
         drain_s: how long the task may continue after a SIGTERM from outside Fencepost.
+        reprieve_s: for how much longer it then gets only `run.cancelled`.
         client_secret_file: has the client secret, if the worker took one from its environment.
     """
 
@@ -82,6 +83,7 @@ class Request(TypedDict):
     forbids_repeat: NotRequired[bool]
     unset: NotRequired[dict[str, object] | None]
     drain_s: NotRequired[float]
+    reprieve_s: NotRequired[float]
     client_secret_file: NotRequired[str | None]
     utc_offset_s: NotRequired[int | None]
 
@@ -107,7 +109,7 @@ def main(folder: str) -> NoReturn:
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
         failure = task_result.from_exception(fault, run, called=False)
         sys.exit(TaskExit(Path(folder), run).finish(failure))
-    sys.exit(_call(call, run, Path(folder), request.get("drain_s", 0.0)))
+    sys.exit(_call(call, run, Path(folder), Drain(request.get("drain_s", 0.0), request.get("reprieve_s", 0.0))))
 
 
 def import_object(reference: str) -> Function:
@@ -174,7 +176,7 @@ def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
     return nullcontext()
 
 
-def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
+def _call(call: _Call, run: Run, folder: Path, drain: Drain) -> int:
     """Call the task and its hooks with work tracking and SIGTERM handlers; return the status once its work is done.
 
     Imports late: a setup function must be able to patch `ssl` before asyncio loads it, as gevent does.
@@ -191,14 +193,14 @@ def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
             lifespans.enter()
         except Exception as fault:  # noqa: BLE001 - the task was not called
             return TaskExit(folder, run).finish(task_result.from_exception(fault, run, called=False))
-        return _call_tracked(call, run, folder, drain_s, loop, lifespans.leave)
+        return _call_tracked(call, run, folder, drain, loop, lifespans.leave)
 
 
 def _call_tracked(
     call: _Call,
     run: Run,
     folder: Path,
-    drain_s: float,
+    drain: Drain,
     loop: asyncio.AbstractEventLoop | None,
     leave_lifespans: Callable[[], None],
 ) -> int:
@@ -211,7 +213,7 @@ def _call_tracked(
     ending = TaskExit(folder, run, tracker, leave_lifespans)
     children = reaped_children.ReapedChildren()
     children.install()
-    signals = TaskSignals(run, tracker, children, folder, drain_s)
+    signals = TaskSignals(run, tracker, children, folder, drain)
     if loop is None:
         signals.install()
         return ending.finish(call_blocking(call.function, run, call.hooks))

@@ -54,7 +54,7 @@ class Claim(Struct, frozen=True):
         not_before_ms: earliest time of a permit.
         endpoint: destination of a webhook or remote job; None for other work.
         is_last_attempt: for a task, whether a failure would use up the run's attempts. It affects only messages.
-        idempotent: the run's effective setting, if it has one. It affects only messages.
+        idempotent: the run's effective setting, if it has one. It affects messages and the timing of a shutdown.
         utc_offset_s: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
         shifted_to: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
         shifted_offset_s: of the schedule's time zone at `shifted_to`, if the cluster knows it.

@@ -205,7 +205,12 @@ def _open_engines(
     ) as commands:
         lock = folder / LOCK if config.copies else None
         plan = plan_shutdown(config.timing, setup.scope, hands_over=setup.hands_over)
-        isolated = IsolatedTaskEngine(setup.tasks, commands, setup.clock, folder, lock, drain_s=plan.drain_s or 0.0)
+        isolated = IsolatedTaskEngine(
+            *(setup.tasks, commands, setup.clock, folder, lock),
+            drain_s=plan.drain_s or 0.0,
+            reprieve_s=plan.reprieve_s,
+            early_s=plan.early_s,
+        )
         yield Engines(commands, {**others, "task": in_process, ISOLATED_TASK: isolated}, isolated.names)
 
 

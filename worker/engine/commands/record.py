@@ -25,6 +25,8 @@ Python cannot see who sent a signal, and a rename works on a full disk.
 """
 CANCELLED: Final = "cancelled"
 """The worker creates this file before it cancels a task, because the keeper cannot tell that from a shutdown."""
+SHUTTING_DOWN: Final = "shutting-down"
+"""The worker creates this file to set an isolated task's `run.cancelled`. A signal could cut the task short."""
 HELPERS: Final = "helpers"
 """An isolated task's process lists in this file the PIDs of its children that hold none of its work."""
 

@@ -16,7 +16,7 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.commands.command import CommandEngine, CommandWork, command_outcome, stop_cause
 from fencepost.worker.engine.commands.fork_server import command_server_argv
-from fencepost.worker.engine.commands.record import CANCELLED, UNSTOPPED, Record
+from fencepost.worker.engine.commands.record import CANCELLED, SHUTTING_DOWN, UNSTOPPED, Record
 from fencepost.worker.engine.isolation.task_exit import (
     EXIT_EXCLUDED,
     EXIT_PERMANENT,
@@ -25,6 +25,7 @@ from fencepost.worker.engine.isolation.task_exit import (
     RESULT,
     RETURNED,
 )
+from fencepost.worker.engine.isolation.task_signals import Drain
 from fencepost.worker.engine.linux import host
 from fencepost.worker.engine.linux.process_lock import has_task_exited
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
@@ -34,6 +35,7 @@ from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.engine.python_tasks.task_attempt import (
     accept_arguments,
     forbid_unrequested_retry,
+    is_idempotent,
     log_if_failed,
     task_outcome,
 )
@@ -121,15 +123,20 @@ class IsolatedTaskEngine:
         lock: Path | None = None,
         *,
         drain_s: float = 0.0,
+        reprieve_s: float = 0.0,
+        early_s: float | None = None,
     ) -> None:
-        """Serve the isolated ones among `tasks`. `data_dir` is that of `commands`; for the rest, see `Request`."""
+        """Serve the isolated ones among `tasks`. `data_dir` is that of `commands`.
+
+        For `lock`, see `Request`. The times are those of the worker's `ShutdownPlan`.
+        """
         self.names = isolated_names(tasks)
         self._tasks = tasks
         self._commands = commands
         self._clock = clock
         self._output = OutputFolder(data_dir.absolute() / "output")
         self._lock = None if lock is None else str(lock.absolute())
-        self._drain_s = drain_s
+        self._drain, self._idempotent_drain = Drain(drain_s, reprieve_s), Drain(early_s or drain_s, reprieve_s=0.0)
         if self.names:
             commands.start_task_server(*server_command(command_server_argv()))
 
@@ -188,6 +195,7 @@ class IsolatedTaskEngine:
         except Unfit as fault:
             raise TemporarilyRefused(str(fault)) from fault
         retry_on = None if target.retry_on is msgspec.UNSET else [*target.retry_on]
+        drain = self._idempotent_drain if is_idempotent(claim) else self._drain
         request = Request(
             task=target.task,
             args=target.args,
@@ -197,7 +205,8 @@ class IsolatedTaskEngine:
             hooks=hooks,
             deadline_ms=None if target.timeout_ms is None else self._clock.wall_ms() + target.timeout_ms,
             lock=self._lock,
-            drain_s=self._drain_s,
+            drain_s=drain.drain_s,
+            reprieve_s=drain.reprieve_s,
             client_secret_file=WITHHELD.client_file,
             job_id=run.job_id,
             dropped=dropped,
@@ -238,8 +247,13 @@ class IsolatedWork:
             (self._folder / CANCELLED).touch()
         self._command.stop()
 
+    def announce_shutdown(self) -> None:
+        """Set `run.cancelled`, without a signal (see `base.CooperativeWork`)."""
+        with suppress(OSError):  # `interrupt` follows in any case
+            (self._folder / SHUTTING_DOWN).touch()
+
     def interrupt(self) -> None:
-        """Do the same because the host is shutting down (see `base.InterruptibleWork`)."""
+        """Terminate the process tree because the host is shutting down (see `base.InterruptibleWork`)."""
         self._command.interrupt()
 
     def kill(self) -> None:

@@ -1,16 +1,18 @@
 """Turns SIGTERM into an isolated task's stop request: at once from its keeper, and after the drain from anyone else.
 
-Heroku and systemd's default `KillMode` signal every process when they stop a worker.
+Heroku and systemd's default `KillMode` signal every process when they stop a worker. At a shutdown, work that is not
+idempotent first gets only `run.cancelled`.
 """
 
 import os
 import signal
 from _thread import start_new_thread  # bound before gevent can replace it, like `sleep`
+from math import inf
 from pathlib import Path
-from time import sleep
-from typing import TYPE_CHECKING, Any
+from time import monotonic, sleep
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from fencepost.worker.engine.commands.record import CANCELLED, UNSTOPPED
+from fencepost.worker.engine.commands.record import CANCELLED, SHUTTING_DOWN, UNSTOPPED
 from fencepost.worker.engine.python_tasks.task_hooks import cancel_async, cancel_blocking
 from fencepost.worker.task import Run, stop_request
 
@@ -20,18 +22,28 @@ if TYPE_CHECKING:
     from fencepost.worker.engine.isolation.reaped_children import ReapedChildren
     from fencepost.worker.engine.tracked_work.tracking import Tracker
 
+_POLL_S: Final = 0.05
+
+
+class Drain(NamedTuple):
+    """The time that a stopping worker gives a task, as in `ShutdownPlan`."""
+
+    drain_s: float
+    reprieve_s: float
+
 
 class TaskSignals:
     """The SIGTERM handlers of a task's process."""
 
-    def __init__(self, run: Run, tracker: Tracker, children: ReapedChildren, folder: Path, drain_s: float) -> None:
-        """`folder` has the keeper's marker file. `drain_s` is the time that a stopping worker gives its tasks."""
+    def __init__(self, run: Run, tracker: Tracker, children: ReapedChildren, folder: Path, drain: Drain) -> None:
+        """`folder` has the marker files of the keeper and the worker."""
         self._run = run
         self._tracker = tracker
         self._folder = folder
-        self._drain_s = drain_s
-        self._is_drain_over = drain_s <= 0
-        self._is_body_cancelled = False
+        self._drain = drain
+        self._is_drain_over = drain.drain_s <= 0
+        self._is_stopping = self._is_body_cancelled = False
+        self._announce_at_s, self._next_poll_s = inf, 0.0
         self._children = children
 
     def install(self, body: asyncio.Task[Any] | None = None) -> None:
@@ -39,12 +51,24 @@ class TaskSignals:
         if body is not None:
             body.get_loop().add_signal_handler(signal.SIGTERM, self._cancel_body, body)  # by the wakeup descriptor
         signal.signal(signal.SIGTERM, self._on_sigterm)  # works even while the task blocks the loop
+        stop_request(self._run).poll = self._poll_for_shutdown
+
+    def _poll_for_shutdown(self) -> None:
+        """Set `run.cancelled` if a shutdown has reached that step. A task may read it for each of millions of items."""
+        if (now_s := monotonic()) < self._next_poll_s:
+            return
+        self._next_poll_s = now_s + _POLL_S
+        is_announced = now_s >= self._announce_at_s or os.access(self._folder / SHUTTING_DOWN, os.F_OK)
+        # After the keeper's signal, an unset request is the evidence that the application has its own handler.
+        if is_announced and not is_stopped_by_keeper(self._folder):
+            cancel_blocking(self._run, self._tracker)
 
     def _on_sigterm(self, *_: object) -> None:
         request = stop_request(self._run)
-        if not request.is_set and self._children.may_have_been_signalled():
+        if not self._is_stopping and self._children.may_have_been_signalled():
             request.reached_subprocesses = True
         if self._must_stop():
+            self._is_stopping = True
             self._note_reason()
             cancel_blocking(self._run, self._tracker)
         elif not request.is_announced:
@@ -73,8 +97,9 @@ class TaskSignals:
 
     def _start_drain(self) -> None:
         """Time the drain in this process, because a worker on a host exits without stopping isolated tasks."""
+        self._announce_at_s = monotonic() + self._drain.drain_s
         try:
-            start_new_thread(self._end_drain_after, (self._drain_s,))  # unlike `Thread.start`, it takes no lock
+            start_new_thread(self._end_drain_after, (sum(self._drain),))  # unlike `Thread.start`, it takes no lock
         except RuntimeError:  # out of threads
             self._end_drain_after(0)
 

@@ -58,6 +58,11 @@ def declared_idempotent(claim: Claim) -> bool | UnsetType:
     return UNSET if declared is None else declared
 
 
+def is_idempotent(claim: Claim) -> bool:
+    """Return whether the cluster allows a repeat of a claim's work, and this process's code does not forbid it."""
+    return claim.idempotent is True and declared_idempotent(claim) is not False
+
+
 def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt) -> tuple[dict[str, object], str]:
     """Return the converted arguments and a note on any dropped fields, or raise Refused. Both problems are logged."""
     try:

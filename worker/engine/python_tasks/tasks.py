@@ -244,7 +244,7 @@ class Call:
         self._blocked_at = ""
         self._is_debugged = False
         self._timer: asyncio.TimerHandle | None = None
-        self._is_started = False
+        self._is_started = self._is_interrupted = False
         self._next_report: asyncio.Future[Outcome | StillRunning] = self._loop.create_future()
         self._outcome: Outcome | None = None
 
@@ -257,6 +257,12 @@ class Call:
         if self._cause is StopCause.SHUTDOWN:
             self._cause, stop_request(self._run).fails_for = StopCause.CANCEL, ""
         self._request_stop(StopCause.CANCEL)
+
+    def announce_shutdown(self) -> None:
+        """Set `run.cancelled`, but let an `async def` continue (see `base.CooperativeWork`)."""
+        if self._cause is None and self._outcome is None:
+            self._record_stop(StopCause.SHUTDOWN)
+            cancel_blocking(self._run, self._tracker)
 
     def interrupt(self) -> None:
         """Ask the function to stop because the worker is shutting down (see `base.InterruptibleWork`)."""
@@ -351,19 +357,29 @@ class Call:
 
         Tracks its subprocesses' descendants, sets `run.cancelled` and cancels its asyncio task, if any.
         """
-        if self._cause is None and self._outcome is None:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer = self._loop.call_later(STOP_DEADLINE_S, self._report_unconfirmed_stop, cause)
-            self._cause = cause
-            self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S
-            self._tracker.add_descendants()
-            stop_request(self._run).fails_for = "" if cause is StopCause.CANCEL else cause.value
-            stop_request(self._run).reason = cause.value
-            if self._body is None:
-                cancel_blocking(self._run, self._tracker)
-            else:
-                cancel_async(self._body, self._run, self._tracker)
+        if self._is_interrupted or self._outcome is not None:
+            return
+        self._is_interrupted = True
+        if self._cause is None:
+            self._record_stop(cause)
+        if self._body is None:
+            cancel_blocking(self._run, self._tracker)
+        else:
+            self._tracker.add_descendants()  # there may be more since a shutdown was announced
+            cancel_async(self._body, self._run, self._tracker)
+
+    def _record_stop(self, cause: StopCause) -> None:
+        self._cause = cause
+        self._restart_stop_deadline(cause)
+        self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S
+        self._tracker.add_descendants()
+        stop_request(self._run).fails_for = "" if cause is StopCause.CANCEL else cause.value
+        stop_request(self._run).reason = cause.value
+
+    def _restart_stop_deadline(self, cause: StopCause) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later(STOP_DEADLINE_S, self._report_unconfirmed_stop, cause)
 
     def _may_start(self) -> bool:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
