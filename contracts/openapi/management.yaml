@@ -6882,6 +6882,10 @@ components:
             continue.
           type: boolean
           default: false
+        withdrawn:
+          description: its file or code no longer declares it, so the pause is not taken for a forgotten one.
+          type: boolean
+          default: false
     Drained:
       description: Whether the worker is drained.
       type: object
@@ -9023,6 +9027,7 @@ components:
       - since
       - has_expect
       - stops
+      - is_required_by_default
       properties:
         name:
           type: string
@@ -9040,6 +9045,9 @@ components:
           type: array
           items:
             type: string
+        is_required_by_default:
+          description: none of those declares `required`, and the pause has passed over an occurrence.
+          type: boolean
     PeriodResolved:
       description: The period whose resolution was stored or removed. `changed` includes its scheduled runs, with
         their states.
@@ -11351,12 +11359,19 @@ components:
         held:
           description: none of its runs starts until it is enabled.
           type: boolean
+        replaced_until:
+          description: the end that the pause had before, or null if it had none; omitted unless this changed that
+            end.
+          type:
+          - string
+          - 'null'
         skipped:
           description: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted
             if none.
           $ref: '#/components/schemas/SkippedMeanwhile'
         notes:
-          description: the required work that the pause stops, or has left outstanding, in sentences.
+          description: the pause that this replaces, and the required work that it stops or has left outstanding,
+            in sentences.
           type: array
           items:
             type: string

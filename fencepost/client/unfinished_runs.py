@@ -23,8 +23,7 @@ def describe_unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDelet
     elif pending:
         yield f"{plural(pending, 'run')} can still start; to cancel: {cancel} --pending"
     if started := result.open_runs - pending:
-        retries = "" if held else ", and may be retried"
-        yield f"{plural(started, 'run')} may still be running{retries}; to stop all unfinished runs: {cancel}"
+        yield f"{plural(started, 'run')} may still be running; to stop all unfinished runs: {cancel}"
     if pause is not None and result.open_runs and not held:
         until = f" --until {pause.until}" if pause.until else ""
         yield f"to suspend queued runs and retries until the pause ends: fencepost disable {name} --hold{until}"

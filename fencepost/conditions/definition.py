@@ -95,6 +95,7 @@ class Finding(Struct, frozen=True, gc=False):
         summary: replaces `cause` on a terminal, if it has a line of its own.
         awaits_decision: `fencepost recover` asks about it.
         pages_daily: it pages at most once a day, however it grows, and also if it ends and returns.
+        pages_once: its open alert gets no reminder.
         is_restored: `restored_runs` counts all of its runs too.
     """
 
@@ -125,6 +126,7 @@ class Finding(Struct, frozen=True, gc=False):
     awaits_decision: bool = False
     shorter_details: Callable[[], Iterable[str]] = tuple
     pages_daily: bool = False
+    pages_once: bool = False
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

@@ -397,7 +397,7 @@ def _describe_schedule(each: TroubledForm) -> str:
     "warning",
     subject="schedule",
     cause="A schedule has been paused for over a day, without an end. It has `expect`, or it or a schedule that runs"
-    " after it declares `required`.",
+    " after it is required. Work that is required only by default pages once, when an occurrence has passed.",
     next_step=Message("Resume ", _ENABLE, ", or set an end with `fencepost disable NS/NAME --until TIME`."),
     notify_after_s=SOON_S,
 )
@@ -405,6 +405,7 @@ def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
     for each in status.paused:
         if each.stops:
             finding = _paused_finding("Paused for over a day, which stops required work: {}.", each)
+            finding = replace(finding, pages_once=each.is_required_by_default)
             dependants = [name for name in each.stops if name != each.name]
             yield replace(finding, label=f"{finding.label} and {abbreviate(dependants)}") if dependants else finding
         elif each.has_expect:

@@ -354,10 +354,12 @@ class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_de
     Attributes:
         until: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
         hold: also keep its runs, retries and backfills from starting until it is enabled. Running jobs continue.
+        withdrawn: its file or code no longer declares it, so the pause is not taken for a forgotten one.
     """
 
     until: str | None = None
     hold: bool = False
+    withdrawn: bool = False
 
 
 class ScheduleSwitched(Decided):
@@ -367,8 +369,9 @@ class ScheduleSwitched(Decided):
         unchanged: it was already in this state.
         pending_runs: how many of `open_runs` wait for their first or next attempt.
         held: none of its runs starts until it is enabled.
+        replaced_until: the end that the pause had before, or null if it had none; omitted unless this changed that end.
         skipped: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted if none.
-        notes: the required work that the pause stops, or has left outstanding, in sentences.
+        notes: the pause that this replaces, and the required work that it stops or has left outstanding, in sentences.
         warnings: work that may run twice now that the schedule is enabled, in sentences.
     """
 
@@ -379,6 +382,7 @@ class ScheduleSwitched(Decided):
     until: str | UnsetType = UNSET
     pending_runs: int | UnsetType = UNSET
     held: bool | UnsetType = UNSET
+    replaced_until: str | UnsetType | None = UNSET
     skipped: SkippedMeanwhile | UnsetType = UNSET
     notes: list[str] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET

@@ -66,6 +66,10 @@ class Problem(Struct, gc=False):
         return self.conditions[0].finding.pages_daily
 
     @property
+    def pages_once(self) -> bool:
+        return self.conditions[0].finding.pages_once
+
+    @property
     def began_ms(self) -> int:
         began = self.conditions[0].finding.began
         return 0 if began is None else parse_ms(began)
@@ -180,7 +184,7 @@ def paging_facts(condition: Condition) -> tuple[object, ...]:
     finding = condition.finding
     identity = (condition.plain_key, condition.names, finding.schedule_id, finding.part)
     causes = (tuple(finding.explained_by), finding.upstream, finding.was_late)
-    return *identity, *causes, finding.may_heal, finding.pages_daily, finding.size, finding.began
+    return *identity, *causes, finding.may_heal, finding.pages_daily, finding.pages_once, finding.size, finding.began
 
 
 def parse_ms(timestamp: str) -> int:

@@ -269,7 +269,7 @@ class RuleAlerts:
                 changed.append(member)
             if member.ending is None:
                 remaining.append(member.problem)
-                is_lasting = is_lasting or not self._is_clearing(member.problem)
+                is_lasting = is_lasting or self._needs_another_page(member.problem, is_resend=is_resend_due)
             else:
                 endings[member.ending] += 1
             yield []
@@ -283,9 +283,10 @@ class RuleAlerts:
         elif changed:
             yield self._storing(self._op(key), changed)
 
-    def _is_clearing(self, name: str) -> bool:
+    def _needs_another_page(self, name: str, *, is_resend: bool) -> bool:
+        """Return whether a problem calls for its alert's reminder, or for the resending of a page that may be lost."""
         problem = self.check.problems.get(name)
-        return problem is not None and problem.is_clearing
+        return problem is None or not (problem.is_clearing or (problem.pages_once and not is_resend))
 
     def _updated(self, member: AlertMember, *, is_due: bool) -> AlertMember:
         """Return a member's current state. If its alert `is_due` to be sent again, a later page of it supersedes it."""

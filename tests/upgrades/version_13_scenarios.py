@@ -6,7 +6,7 @@ Release 0.12.0 runs them too, so they use only what it had.
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.support.jobs import submit
-from tests.upgrades.scenario_steps import launch
+from tests.upgrades.scenario_steps import launch, switch
 
 
 def unsent_webhook_job_is_submitted_again():
@@ -24,7 +24,14 @@ def unsorted_arguments_are_stored():
     submit(driver, call=first)
 
 
+def pause_is_given_an_end():
+    driver = webhook_checkpoint(spec())
+    switch(driver)
+    switch(driver, until_ms=4_000_000_000_000)
+
+
 SCENARIOS = {
+    pause_is_given_an_end: [()],
     unsorted_arguments_are_stored: [()],
     unsent_webhook_job_is_submitted_again: [()],
 }

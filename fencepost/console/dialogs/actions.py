@@ -12,10 +12,10 @@ from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console.chains import Fetch, check_backfill, check_rerun, recheck_rerun
 from fencepost.console.context import PageContext
-from fencepost.console.dialogs import attestation, backfilling, bulk_preview, manual_run, resolving
+from fencepost.console.dialogs import attestation, backfilling, bulk_preview, manual_run, pausing, resolving
 from fencepost.console.dialogs.bulk import dependants_data, run_timeout_ms
 from fencepost.console.dialogs.cautions import cited_parameters, load_second_run
-from fencepost.console.filters import since_presets, to_utc
+from fencepost.console.filters import since_presets
 from fencepost.models.bulk import BulkAction
 from fencepost.models.calls import Mutation
 from fencepost.models.common import ScheduleName
@@ -159,10 +159,12 @@ async def _load_schedules(ctx: PageContext) -> DialogData:
     """Fetch the bulk dialog's matching schedules: disabled ones if `only` is "disabled", else enabled ones."""
     match, only = ctx.param("match"), ctx.param("only")
     fetched = await ctx.fetch(api.schedules(match=match, limit=MAX_BULK + 1).with_query(only=only))
-    names = [f"{row.namespace}/{row.name}" for row in fetched.rows if row.enabled is (only != "disabled")]
+    rows = [row for row in fetched.rows if row.enabled is (only != "disabled")]
+    names = [f"{row.namespace}/{row.name}" for row in rows]
     return {
         **_bulk_dialog_data("schedule", names, more=fetched.next_page is not None, error=fetched.error),
         "match": match,
+        "shown_pauses": ",".join(map(pausing.pause_mark, rows[:MAX_BULK])),
     }
 
 
@@ -203,7 +205,8 @@ async def _load_redelivery(ctx: PageContext) -> DialogData:
 
 async def _load_enable(ctx: PageContext) -> DialogData:
     found = await ctx.fetch(api.schedules(schedule=ctx.params["schedule"]))
-    return await load_second_run(ctx, next(iter(found.rows), None))
+    row = next(iter(found.rows), None)
+    return {**await load_second_run(ctx, row), "shown_pauses": pausing.pause_mark(row) if row else ""}
 
 
 async def _load_freeze(ctx: PageContext) -> DialogData:
@@ -235,9 +238,7 @@ def _enable_body(form: Form) -> EnableBody:
 
 
 def _disable_body(form: Form) -> DisableBody:
-    """Build the request to pause the form's schedule, converting any `until` from the zone `in` to UTC."""
-    until = to_utc(form["until"], form.get("in")) if form.get("until") else None
-    return DisableBody(*_split_name(form["schedule"]), until, hold=form.get("hold") == "true")
+    return DisableBody(*_split_name(form["schedule"]), pausing.end_of(form), hold=form.get("hold") == "true")
 
 
 def _job_name(form: Form) -> JobName:
@@ -316,7 +317,9 @@ def _describe_paused_runs(result: ScheduleSwitched) -> str:
     if not result.open_runs:
         return ""
     runs = plural(result.open_runs, "unfinished run")
-    return f"{runs} can still start, continue or be retried. To prevent that, use Suspend on the schedule’s page."
+    return (
+        f"{runs} can still start or continue. To suspend queued runs and retries, use Suspend on the schedule’s page."
+    )
 
 
 def _describe_enable(result: ScheduleSwitched) -> str:
@@ -408,11 +411,27 @@ ACTIONS: Final[Sequence[AnyAction]] = (
         describe=_describe_backfill,
         not_run=_describe_empty_backfill,
     ),
-    Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
-    Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
-    Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, _describe_notes, bulk_field="schedule"),
-    Action("enable", ENABLE_SCHEDULE, _enable_body, _load_enable, _describe_enable),
-    Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, _describe_warnings, bulk_field="schedule"),
+    Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable, recheck=pausing.recheck_disable),
+    Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable, recheck=pausing.recheck_hold),
+    Action(
+        "disable-all",
+        DISABLE_SCHEDULE,
+        _disable_body,
+        _load_schedules,
+        _describe_notes,
+        bulk_field="schedule",
+        recheck=pausing.recheck_disable,
+    ),
+    Action("enable", ENABLE_SCHEDULE, _enable_body, _load_enable, _describe_enable, recheck=pausing.recheck_enable),
+    Action(
+        "enable-all",
+        ENABLE_SCHEDULE,
+        _enable_body,
+        _load_schedules,
+        _describe_warnings,
+        bulk_field="schedule",
+        recheck=pausing.recheck_enable,
+    ),
     Action("endpoint-on", ENABLE_ENDPOINT, lambda form: ScheduleName(*_split_name(form["endpoint"]))),
     Action("drain", DRAIN, lambda form: WorkerBody(form["worker"]), describe=_describe_drain),
     Action("undrain", UNDRAIN, lambda form: WorkerBody(form["worker"])),

@@ -180,6 +180,7 @@ class PausedForm(Struct, frozen=True):
     Attributes:
         since: null if it was not recorded.
         stops: the required schedules that the pause stops, which may include this one.
+        is_required_by_default: none of those declares `required`, and the pause has passed over an occurrence.
     """
 
     name: str
@@ -187,6 +188,7 @@ class PausedForm(Struct, frozen=True):
     since: str | None
     has_expect: bool
     stops: list[str] = []
+    is_required_by_default: bool = False
 
 
 class FailingWorkerForm(Struct, frozen=True):

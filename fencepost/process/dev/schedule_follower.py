@@ -25,6 +25,7 @@ from fencepost.models.status.cluster import MAX_SOURCE_CHARS, REPORT_REFUSAL, RE
 from fencepost.models.wording import abbreviate, printable
 from fencepost.process.dev.loading_process import Loaded, load_in_new_process
 from fencepost.process.source_notes import source_notes
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
@@ -241,6 +242,12 @@ class ScheduleFollower:
         with suppress(Failure, Uncertain):
             self._send_change(REPORT_REFUSAL.call(RefusalBody(source[:MAX_SOURCE_CHARS] if is_refused else None)))
 
+    def _withdraw(self, names: Sequence[str]) -> None:
+        """Pause the definitions that are no longer declared."""
+        may_say_why = bool(names) and Feature.OPEN_PAUSES.is_in(self._client.read(api.status()).value.cluster_version)
+        for namespace, _, name in (each.partition("/") for each in names):
+            self._send_change(DISABLE_SCHEDULE.call(DisableBody(namespace, name, withdrawn=may_say_why)))
+
     def _print_new_notes(self, notes: list[str]) -> None:
         for note in notes:
             if note not in self._notes:
@@ -271,8 +278,7 @@ class ScheduleFollower:
         enabled_by_name = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
         enabled_by_name |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
         to_disable, to_enable = plan_toggles(names, before, pending, enabled_by_name)
-        for namespace, _, name in (each.partition("/") for each in to_disable):
-            self._send_change(DISABLE_SCHEDULE.call(DisableBody(namespace, name)))
+        self._withdraw(to_disable)
         warnings = list((done and done.warnings) or ())
         for namespace, _, name in (each.partition("/") for each in to_enable):
             warnings += self._send_change(ENABLE_SCHEDULE.call(EnableBody(namespace, name))).value.notes or ()

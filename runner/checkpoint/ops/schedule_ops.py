@@ -206,6 +206,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
         catch_up: on enabling, apply the catch-up policy to occurrences from the disabled period.
         until_ms: when it is disabled: the time at which it is enabled again.
         hold: when it is disabled: none of its runs is claimed or permitted until it is enabled.
+        is_withdrawal: it is disabled because its source no longer declares it, so nobody can have forgotten the pause.
     """
 
     operation: Operation
@@ -216,6 +217,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
     until_ms: int | UnsetType = UNSET
     hold: bool | UnsetType = UNSET
     replanned: Replanned | UnsetType = UNSET
+    is_withdrawal: bool | UnsetType = UNSET
 
 
 class EndPause(Struct, frozen=True, tag="end_pause"):

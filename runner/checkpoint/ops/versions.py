@@ -7,11 +7,13 @@ from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CommandTarget, "pipefail"): Feature.PIPEFAIL,
+    (SetEnabled, "is_withdrawal"): Feature.OPEN_PAUSES,
 }
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 REASONS_SINCE: Final[Mapping[str, Feature]] = {}

@@ -33,6 +33,7 @@ CREATE TABLE pools (
 # `defined_ms`: when its definition took effect.
 # `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
+# `open_pause_ms`: while it is disabled, when a person paused it without an end; null before cluster version 13.
 # `has_own_payload`: it is a job whose target is in `job_payloads`.
 # `turn_ms`: when its queue last moved, if it is required or leads to required work; see `states.lateness`.
 # `pruned_revision` and `forgotten_revision`: see `revisions.Deleted`.
@@ -68,6 +69,7 @@ CREATE TABLE schedules (
     once_history TEXT, pruned_manual_ms INTEGER, omitted TEXT,
     moves TEXT,
     applied_with TEXT,
+    open_pause_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

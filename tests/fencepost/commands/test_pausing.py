@@ -81,7 +81,7 @@ def queue():
 def test_disable_prints_what_can_still_start_and_commands_that_work(queue):
     pending, running, hold = queue.warnings("disable demo/tick --until 2099-01-01T00:00Z")
     assert pending == f"3 runs can still start; to cancel: {CANCEL} --pending"
-    assert running == f"1 run may still be running, and may be retried; to stop all unfinished runs: {CANCEL}"
+    assert running == f"1 run may still be running; to stop all unfinished runs: {CANCEL}"
     assert queue.warnings(hold.partition(": ")[2]) == [
         f"3 runs are suspended; to cancel: {CANCEL} --pending",
         f"1 run may still be running; to stop all unfinished runs: {CANCEL}",
@@ -91,6 +91,14 @@ def test_disable_prints_what_can_still_start_and_commands_that_work(queue):
     assert (waiting["code"], waiting["command"]) == ("schedule_held", "fencepost enable demo/tick")
     assert "the schedule is suspended" in queue.cli("trigger demo/tick")
     assert "would let its unfinished runs start" in queue.cli("delete demo/tick")
+
+
+def test_a_second_disable_reports_the_end_that_it_replaces(queue):
+    end = "2099-01-01T00:00:00Z"
+    options = ("", f"--until {end}", f"--until {end} --hold", "", "")
+    outputs = [queue.cli(f"disable demo/tick {each}") for each in options]
+    replaced = [re.findall(r"already paused (without an end|until [^,]+)", each) for each in outputs]
+    assert replaced == [[], ["without an end"], [], [f"until {end}"], []]
 
 
 def test_the_runs_of_a_deleted_schedule_can_be_cancelled(queue):

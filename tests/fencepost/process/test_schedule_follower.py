@@ -57,6 +57,8 @@ class Voter:
         target = target.partition("?")[0]
         if target.startswith("/v1/schedules/"):
             return Response(200, {}, b"{}")
+        if target == "/v1/status":
+            return Response(200, {}, json.dumps(complete(StatusForm, {"cluster_version": 13})).encode())
         if target == self.refuses:
             return Response(409, {}, b'{"certainty": "not_done"}')
         asked, answer = json.loads(body or b"{}"), list[dict[str, object]]()

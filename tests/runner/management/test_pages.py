@@ -131,6 +131,18 @@ async def test_an_open_ended_pause_is_listed_after_a_day_and_pages_with_expect(o
 
 
 @scenario
+async def test_a_forgotten_pause_pages_once_unless_the_work_is_declared_required(one, worker):
+    await one.apply(tick("plain", 86_400, required_by_default=True), tick("declared", 86_400, required=True))
+    for name in ("plain", "declared"):
+        await one.runner.submit(SetEnabled(operation(name), "demo", name, enabled=False))
+    plain, declared = (("trigger", f"demo/pause_overdue/{name}") for name in ("plain", "declared"))
+    assert sorted(alerts(await next_day(one, worker))) == [declared, plain]
+    assert alerts(await next_day(one, worker)) == [declared]
+    await one.runner.submit(SetEnabled(operation("resume"), "demo", "plain", enabled=True))
+    assert alerts(await serve(worker, 120)) == [("resolve", "demo/pause_overdue/plain")]
+
+
+@scenario
 async def test_one_interrupted_job_pages_without_advising_a_rerun_and_expires(one, worker):
     (run_id,) = await submit(one, 1)
     report = Quiet(**worker._of(run_id, 1), interrupted=Interruption("unknown", one.clock.wall_ms()))

@@ -121,10 +121,11 @@ _MOVE_BACK: Final = (
         " job_delayed_ms > MAX(:to, IFNULL(:restored, 0)))"
     ),
     (
-        f"UPDATE schedules SET {_capped('defined_ms', 'created_ms', 'retimed_ms', 'served_until_ms', 'paused_ms', 'held_ms', 'predecessor_until_ms')},"
+        f"UPDATE schedules SET {_capped('defined_ms', 'created_ms', 'retimed_ms', 'served_until_ms', 'paused_ms', 'open_pause_ms', 'held_ms', 'predecessor_until_ms')},"
         " anchor_ms = MIN(anchor_ms, :to / 1000 * 1000), overdue_ms = overdue_ms - MAX(IFNULL(well_ms, 0) - :to, 0),"
         f" {_capped('well_ms')} WHERE {NOT_JOB}"
-        " AND MAX(anchor_ms, IFNULL(defined_ms, 0), IFNULL(paused_ms, 0), IFNULL(held_ms, 0), IFNULL(well_ms, 0)) > :to"
+        " AND MAX(anchor_ms, IFNULL(defined_ms, 0), IFNULL(paused_ms, 0), IFNULL(open_pause_ms, 0), IFNULL(held_ms, 0),"
+        " IFNULL(well_ms, 0)) > :to"
     ),
     (
         f"UPDATE schedules SET overdue_ms = {EXPECTED_MS}, revision = :revision"

@@ -29,6 +29,7 @@ _SET_ENABLED: Final = (
     "UPDATE schedules SET enabled = ?, watermark_ms = ?, tail_skip_ms = NULL, well_ms = ?, overdue_ms = ?,"
     " paused_ms = ?, resume_ms = ?, held_ms = ?, revision = ? WHERE schedule_id = ?"
 )
+_SET_OPEN_PAUSE: Final = "UPDATE schedules SET open_pause_ms = ? WHERE schedule_id = ?"
 
 
 def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
@@ -54,6 +55,7 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
         return OpResult("done", detail={**detail, "unchanged": True})
     if op.enabled and commit.has(Feature.RECORDED_DEPENDANTS):
         detail |= _left_out(commit, schedule)
+    detail |= _replace_end(commit, schedule, op, resume_ms)
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
     _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled, held=held)
@@ -76,6 +78,17 @@ def _refusal_reason(commit: Commit, schedule: Schedule, op: SetEnabled, resume_m
         "stale_plan": _needs_replanning(schedule, op) and not moves.is_current(op.replanned, schedule),
     }
     return next((reason for reason, applies in violations.items() if applies), None)
+
+
+def _replace_end(commit: Commit, schedule: Schedule, op: SetEnabled, resume_ms: int | None) -> dict[str, str | None]:
+    """Store when a person's pause without an end began, and return the result's field `replaced_until`, if any."""
+    if not commit.has(Feature.OPEN_PAUSES) or (schedule.enabled, schedule.resume_ms) == (op.enabled, resume_ms):
+        return {}
+    is_open = not op.enabled and resume_ms is None and not op.is_withdrawal
+    commit.db.execute(_SET_OPEN_PAUSE, (commit.now_ms if is_open else None, schedule.schedule_id))
+    if schedule.enabled or op.enabled:
+        return {}
+    return {"replaced_until": None if schedule.resume_ms is None else format_timestamp(schedule.resume_ms)}
 
 
 def _needs_replanning(schedule: Schedule, op: SetEnabled) -> bool:

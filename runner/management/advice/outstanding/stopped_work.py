@@ -49,7 +49,8 @@ def notes_on(op: Op, result: Mapping[str, Any]) -> Sliced[list[str]]:
     match op:
         case SetEnabled(enabled=False):
             db = yield
-            return [*_notes_on_stop(db, [(op.namespace, op.name)]), *_notes_on_shifted_pause(db, op)]
+            stop = _notes_on_stop(db, [(op.namespace, op.name)])
+            return [*_notes_on_replaced_end(result), *stop, *_notes_on_shifted_pause(db, op)]
         case SetEnabled() if not result.get("unchanged"):
             db = yield
             return list(_notes_on_resumption(db, op))
@@ -60,6 +61,14 @@ def notes_on(op: Op, result: Mapping[str, Any]) -> Sliced[list[str]]:
             return (yield from _notes_on_rewind())
         case _:
             return []
+
+
+def _notes_on_replaced_end(result: Mapping[str, Any]) -> Iterator[str]:
+    if "replaced_until" in result:
+        old, new = (
+            f"until {end}" if end else "without an end" for end in (result["replaced_until"], result.get("until"))
+        )
+        yield f"it was already paused {old}, and is now paused {new}"
 
 
 def _notes_on_shifted_pause(db: sqlite3.Connection, op: SetEnabled) -> Iterator[str]:

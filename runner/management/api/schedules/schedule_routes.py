@@ -123,11 +123,10 @@ def post_trigger(request: Request) -> ParsedRequest:
 def post_disable(request: Request) -> ParsedRequest:
     body = namespaced_body(request, DisableBody)
     until_ms = UNSET if body.until is None else parameters.parse_timestamp(body.until, "until")
-    return Change(
-        lambda operation, _: SetEnabled(
-            operation, body.namespace, body.name, enabled=False, until_ms=until_ms, hold=body.hold or UNSET
-        )
+    pause = partial(
+        SetEnabled, enabled=False, until_ms=until_ms, hold=body.hold or UNSET, is_withdrawal=body.withdrawn or UNSET
     )
+    return Change(lambda operation, _: pause(operation, body.namespace, body.name))
 
 
 def list_definitions(db: sqlite3.Connection, principal: Principal, names: list[tuple[str, str]], limit: int) -> Page:

@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.models.status.cluster import TroubledForm
 from fencepost.models.status.conditions import PausedForm, plain_reason
 from fencepost.runner.calendar import BadExpression
@@ -21,9 +23,9 @@ from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.dependants import required_chains
 from fencepost.runner.checkpoint.tables.recovery import restored
 from fencepost.runner.checkpoint.tables.recovery.time_jumps import BEFORE_NOW
-from fencepost.runner.checkpoint.tables.schedules import schedule_lists, stalls
+from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schedules.stalls import SLOWER, SOON_MS, Stall
-from fencepost.runner.checkpoint.tables.schema import FACT_NAME, IS_REQUIRED
+from fencepost.runner.checkpoint.tables.schema import FACT_NAME, IS_REQUIRED, IS_REQUIRED_OR_DEFAULT
 from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
 from fencepost.runner.checkpoint.tables.status import open_failures
 from fencepost.runner.ids import format_timestamp
@@ -47,7 +49,7 @@ _LAST_UNDATED_PAUSE: Final = (
     " ORDER BY revision DESC LIMIT 1"
 )
 """Cluster version 1 stored no `paused_ms`, but no such pause is later than the last one that it audited."""
-_PAUSE_COLUMNS: Final = "namespace, name, schedule_id, paused_ms, well_ms IS NOT NULL"
+_PAUSE_COLUMNS: Final = "namespace, name, schedule_id, paused_ms, open_pause_ms, well_ms IS NOT NULL"
 _PAUSED_BY: Final = f"resume_ms IS NULL AND COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= :at"
 _RUNS: Final = f"FROM runs WHERE schedule_id = :id AND run_id < {BEFORE_NOW} AND state ="
 _LAST_SUCCESS: Final = (
@@ -125,13 +127,31 @@ def scan_paused(namespaces: Collection[str] | None, now_ms: int, limit: int = sy
     while not scan.is_done and len(overdue) < limit:
         db = yield
         rows = scan.select(db, _PAUSE_COLUMNS, _PAUSED_BY, {"at": now_ms - LONG_PAUSE_MS})
-        ids = [schedule_id for _, _, schedule_id, _, _ in rows]
+        ids = [schedule_id for _, _, schedule_id, *_ in rows]
         stopped = required_chains.stopped_by(db, ids, required=IS_REQUIRED) if ids else {}
-        for namespace, name, schedule_id, paused_ms, has_expect in rows:
+        for namespace, name, schedule_id, paused_ms, open_ms, has_expect in rows:
             since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
             form = PausedForm(f"{namespace}/{name}", schedule_id, since, bool(has_expect), stopped.get(schedule_id, []))
+            if not (form.has_expect or form.stops) and open_ms is not None and open_ms <= now_ms - LONG_PAUSE_MS:
+                db = yield  # for each, because this searches a calendar
+                if stops := _stopped_by_default(db, schedule_id, open_ms, now_ms):
+                    form = replace(form, stops=stops, is_required_by_default=True)
             (overdue if form.has_expect or form.stops else others).append(form)
     return (overdue + others)[:limit]
+
+
+def _stopped_by_default(db: sqlite3.Connection, schedule_id: str, since_ms: int, now_ms: int) -> list[str]:
+    """Return the work that is required by default and that a pause stops, if it has passed over an occurrence."""
+    stops = required_chains.stopped_by(db, [schedule_id], required=IS_REQUIRED_OR_DEFAULT).get(schedule_id)
+    row = queries.schedule(db, schedule_id) if stops else None
+    if not stops or row is None or row.reached_max_runs:
+        return []
+    root = coverage.root_of(db, row)
+    try:
+        first = next_run(timing_of(root.spec, root.anchor_ms), since_ms)
+    except BadExpression:  # its time zone is not installed any more, so no occurrence can be ruled out
+        return stops
+    return stops if first is not None and first.at_ms <= now_ms else []
 
 
 @dataclass(frozen=True, slots=True)

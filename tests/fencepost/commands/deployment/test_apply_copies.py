@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from fencepost.client import api
 from fencepost.process.dev.schedule_follower import ScheduleFollower
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.deployment.checks import copies
@@ -358,3 +359,17 @@ def test_dev_warns_of_a_copy_that_was_never_in_its_file(site, tmp_path):
     client = incident.client(site.owner)
     ScheduleFollower(path, tmp_path / "names", client, lines.append, site.clock.wall_ms, is_dev=True).apply_if_changed()
     assert (COPY in "\n".join(lines), site.names()) == (True, {"old", "new"})
+
+
+@pytest.mark.parametrize("version", [12, 13])
+def test_a_schedule_that_up_pauses_after_its_removal_is_not_taken_for_a_forgotten_pause(site, tmp_path, version):
+    site.live.version = version
+    path, client = tmp_path / "up.toml", incident.client(site.owner)
+    for names in (["kept", "removed"], ["kept"]):
+        path.write_text(toml_file([hourly(name, cron="0 6 * * *") for name in names]))
+        ScheduleFollower(path, tmp_path / "names", client, print, site.clock.wall_ms, is_dev=False).apply_if_changed()
+    site.advance(6, 30, work=True)
+    conditions = client.read(api.status()).value.conditions
+    assert [(each.name, each.subject) for each in conditions if "pause" in each.name] == [
+        ("paused_schedules", "removed")
+    ]

@@ -214,13 +214,46 @@ async def test_a_new_upstream_during_a_freeze_is_refused_for_required_work(decla
     assert (await site.send("/v1/apply", {"schedules": [plain(after="fetch", **declared)]})).status == status
 
 
-async def test_a_long_pause_of_work_that_is_required_by_default_does_not_page():
-    site = await site_with(plain(**DAILY))
+async def pause_conditions(site, days):
+    site.clock.now_ms += round(days * DAY_MS)
+    return [each["name"] for each in (await site.get("/v1/status"))["conditions"] if "pause" in each["name"]]
+
+
+@pytest.mark.parametrize(
+    ("schedules", "days", "condition"),
+    [
+        ([plain(**DAILY)], 2, "pause_overdue"),
+        ([plain("load", **DAILY), plain(after="load")], 2, "pause_overdue"),
+        ([plain(**DAILY, required=False), plain("receipt", after="payout")], 2, "pause_overdue"),
+        ([plain(cron="0 6 15 * *")], 13, "paused_schedules"),
+        ([plain(cron="0 6 15 * *")], 15, "pause_overdue"),
+        ([plain(**DAILY, required=False)], 2, "paused_schedules"),
+        ([plain(**HOURLY)], 2, "paused_schedules"),
+        ([plain(cron=None, manual=True)], 2, "paused_schedules"),
+    ],
+)
+async def test_a_long_pause_is_overdue_once_it_has_passed_over_required_work(schedules, days, condition):
+    site = await site_with(*schedules)
     await site.named("/v1/disable")
-    site.clock.now_ms += 2 * DAY_MS
-    names = [each["name"] for each in (await site.get("/v1/status"))["conditions"]]
-    assert "paused_schedules" in names
-    assert "pause_overdue" not in names
+    assert await pause_conditions(site, 0.9) == []
+    assert await pause_conditions(site, days - 0.9) == [condition]
+
+
+async def test_a_pause_from_before_the_upgrade_is_only_listed():
+    site = await site_with(plain(**DAILY))
+    site.live.version = 12
+    await site.named("/v1/disable")
+    site.live.version = 13
+    await site.named("/v1/disable", hold=True)
+    assert await pause_conditions(site, 2) == ["paused_schedules"]
+
+
+async def test_the_day_counts_from_the_disable_that_removed_the_end():
+    site = await site_with(plain(**DAILY))
+    await site.named("/v1/disable", until=site.at(100_000))
+    assert await pause_conditions(site, 3) == []
+    await site.named("/v1/disable")
+    assert [await pause_conditions(site, days) for days in (0.5, 1)] == [["paused_schedules"], ["pause_overdue"]]
 
 
 @pytest.mark.parametrize("verb", ["disable", "delete"])
