@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal, NamedTuple, TypeAlias
 from urllib.parse import quote, unquote
 
 from msgspec import UNSET, Meta, Struct, UnsetType
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
 from fencepost.models.once import Once, Per
@@ -225,6 +225,7 @@ class ScheduleSpec(Struct, frozen=True):
         once: at most one run of its `id` launches for each period; see `checkpoint.apply.once`.
         shift: moves occurrences to business days. Each keeps its scheduled time as its identity.
         required_by_default: what applies if `required` is unset. The owner derives it, and it is never False.
+        required_by_task: `required` is true only because a worker reported that of the task; see `as_declared`.
     """
 
     namespace: str
@@ -260,6 +261,17 @@ class ScheduleSpec(Struct, frozen=True):
     once: Once | UnsetType = UNSET
     shift: Shift | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
+    required_by_task: bool | UnsetType = UNSET
+
+    @property
+    def as_declared(self) -> ScheduleSpec:
+        """The definition as it was applied, without what workers have reported."""
+        return replace(self, required=UNSET, required_by_task=UNSET) if self.required_by_task else self
+
+    @property
+    def as_required_by_task(self) -> ScheduleSpec:
+        """The definition under its task's `required=True`, which its own setting overrides."""
+        return replace(self, required=True, required_by_task=True) if self.required is UNSET else self
 
     @property
     def is_required(self) -> bool:
@@ -313,7 +325,7 @@ class ScheduleSpec(Struct, frozen=True):
         return self.endpoint if self.is_delivery else None
 
 
-DERIVED_FIELDS: Final = frozenset({"schedule_id", "required_by_default"})
+DERIVED_FIELDS: Final = frozenset({"schedule_id", "required_by_default", "required_by_task"})
 """The fields of a `ScheduleSpec` that nobody declares. A difference in them is no edit."""
 _TARGET: Final = ScheduleSpec.__struct_fields__.index("target")
 
@@ -512,7 +524,7 @@ def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True, or
         exact: compare targets as encoded. Their arguments are untyped, and in Python `1 == 1.0 == True`.
         ordered: also compare the order of the dictionaries in them. That is an edit to store, but changes no work.
     """
-    differs = list(map(ne, astuple(old), astuple(new), strict=False))
+    differs = list(map(ne, astuple(old.as_declared), astuple(new.as_declared), strict=False))
     if exact and not differs[_TARGET]:
         encode = ordered_bytes if ordered else target_bytes
         differs[_TARGET] = encode(new.target) != encode(old.target)

@@ -16,6 +16,8 @@ from typing import Any, Final, TypeAlias, cast
 MAX_RETRY_IN_MS: Final = 7 * 86_400_000
 NOT_REQUIRED: Final = "not_required"
 """The name of `required=False` among the defaults that a worker advertises."""
+NOT_IDEMPOTENT: Final = "not_idempotent"
+"""Likewise for `idempotent=False`."""
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 
@@ -70,7 +72,8 @@ class TaskPolicy:
         names = tuple(
             name for name in ("retry", "timeout", "required", "required_within", "idempotent") if getattr(self, name)
         )
-        return (*names, NOT_REQUIRED) if self.required is False else names
+        negated = {NOT_REQUIRED: self.required, NOT_IDEMPOTENT: self.idempotent}
+        return (*names, *(name for name, value in negated.items() if value is False))
 
 
 _NO_POLICY: Final = TaskPolicy()

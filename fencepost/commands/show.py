@@ -95,4 +95,6 @@ def _comment_on_default(shell: Shell, name: str) -> str:
     except Failure as error:
         shell.warn(f"cannot read whether it is required: {error}")
         return ""
+    if any(each.required for each in schedules):
+        return "# required: yes, as its task declares\n"
     return "".join(f"# required: {'yes' if each.required_by_default else 'no'}, by default\n" for each in schedules)

@@ -5,7 +5,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, FollowEdit, LoseOp
-from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue, PinZone, Prune
+from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue, PinZone, Prune, RequireByTask
 from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 
 QUARANTINE_S: Final = 60.0
@@ -17,7 +17,7 @@ def quarantine_key(op: Op) -> QuarantineKey:
     """Return an operation's quarantine key: its type and row, which are stable across turns."""
     kind = type(op).__name__
     match op:
-        case Materialise() | Prune() | Overdue() | PinZone() | EndPause():
+        case Materialise() | Prune() | Overdue() | PinZone() | EndPause() | RequireByTask():
             return (kind, op.schedule_id)
         case ClaimOp() | FenceOp() | LoseOp():
             return (kind, op.run_id, str(op.attempt))

@@ -17,6 +17,8 @@ from typing import Final, NamedTuple
 from fencepost.models.status.cluster import StrandedCause
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import edited_target
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs.waiting import (
     FAILED_STARTS,
@@ -30,6 +32,7 @@ from fencepost.runner.checkpoint.tables.runs.waiting import (
     read_waiting,
 )
 from fencepost.runner.ids import is_job
+from fencepost.runner.owner.task_settings import required_changes
 from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.task_fit import TargetProblem
@@ -244,8 +247,8 @@ class StrandedWatch:
 
     def advance(
         self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float, version: int
-    ) -> list[FollowEdit]:
-        """Survey one slice and schedule the next; return the operations that free its stranded runs."""
+    ) -> list[FollowEdit | RequireByTask]:
+        """Survey one slice and schedule the next; return the operations that free its stranded runs, or make work required."""
         if self._jobs is not None and served_s < self._main.next_s:
             survey = self._jobs.current or Survey({}, position=FUTURE_JOBS)
             survey.advance(db, fleet, now_ms, all_jobs=True)
@@ -256,7 +259,9 @@ class StrandedWatch:
         self._main.record_slice(survey, served_s)
         if survey.position is None:
             self._jobs = (self._jobs or _Series()) if survey.has_more_jobs else None
-        return [op for work in found if (op := _follow_edit(db, work, fleet, version)) is not None]
+        following = [op for work in found if (op := _follow_edit(db, work, fleet, version)) is not None]
+        required = required_changes(db, found, fleet, served_s) if Feature.REQUIRED_BY_TASK.is_in(version) else ()
+        return [*following, *required]
 
     def expedite(self, served_s: float) -> None:
         """Survey again now, because a schedule was edited, unless that takes more than one slice."""

@@ -79,7 +79,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
     `budget` is the turn's operation limit, including `entries`.
     """
     budget = _owner_budget(budget, len(entries))
-    served_s = owned.served.served_s
+    served_s, reported = owned.served.served_s, owned.workers.reported_settings
     changes = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
     schedules, paced = _schedules_to_read(owned, now_ms, budget)
     return TurnQuery(
@@ -114,6 +114,8 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         set_aside=owned.set_aside,
         scopes=owned.scopes,
         contact_of=owned.workers.get,
+        permits=tuple(each.op.binding.run_id for each in entries if type(each.op) is AdmitOp) if reported else (),
+        is_reported=reported.at(served_s),
         clocks_ms=owned.time_estimate.median_ms if owned.time_estimate and owned.time_estimate.behind else None,
     )
 
@@ -274,7 +276,7 @@ def plan_turn(
     may_jump_ahead = owned.time_estimate is not None and owned.time_estimate.may_jump_ahead(timing)
     for entry in entries:
         if type(entry.op) in WORKER_OPS:
-            op = _with_signs_of_life(entry.op, view, owned, timing) if type(entry.op) is AdmitOp else entry.op
+            op = _complete_permit(entry.op, view, owned, timing) if type(entry.op) is AdmitOp else entry.op
             batch.items.append(BatchItem(with_rejection(op, view.rejections), entry))
         elif may_jump_ahead and changes_occurrences(entry.op, view.edited):
             # It would be dated before the jump: a pause would excuse a whole outage, and a new schedule would miss one.
@@ -313,6 +315,13 @@ def _must_wait(edit: Op, batch: TurnBatch, view: TurnView) -> bool:
     if batch.put_back or batch.toggles_freeze or batch.has_moved_edit:
         return True
     return batch.has_edit and concerns_shift(edit, view.edited)
+
+
+def _complete_permit(op: AdmitOp, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
+    """Add what the other workers' polls show. The requesting worker may run older code than they do."""
+    if op.binding.run_id in view.not_idempotent:
+        op = structs.replace(op, idempotent=False)
+    return _with_signs_of_life(op, view, owned, timing)
 
 
 def _with_signs_of_life(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:

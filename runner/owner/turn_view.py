@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
+from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Run, Schedule
 from fencepost.runner.checkpoint.states.run import expiry_ms
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts.notifications import Draft
@@ -38,6 +40,7 @@ from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
+from fencepost.runner.owner.task_settings import newly_required, runs_under
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.assignment import (
     WorkerCapacity,
@@ -51,11 +54,13 @@ from fencepost.runner.workers.claim_filters import ClaimFilter, delivery_filter,
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.finishing import finishing_attempts, pools_without
 from fencepost.runner.workers.fleet import Fleet
+from fencepost.runner.workers.reported_settings import REQUIRED, IsReported
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, representative_attempts, slot_demand
 from fencepost.runner.workers.target_support import Reservations, TargetSupport
 from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.runner.workers.worker_groups import WorkerGroup
 from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.task_policy import NOT_IDEMPOTENT
 
 NotificationCursors = tuple[ScanCursor, EndpointKey | None]
 
@@ -102,6 +107,7 @@ class TurnQuery(Struct, frozen=True):
         survey: set if its next slice is due, which the read then counts.
         set_aside: the work that cannot start, which the read updates. Likewise `scopes`.
         contact_of: returns a worker's latest poll.
+        permits: the runs of queued permit requests, unless no worker has reported a setting for `is_reported`.
     """
 
     now_ms: int
@@ -136,6 +142,8 @@ class TurnQuery(Struct, frozen=True):
     set_aside: SetAside = field(default_factory=SetAside)
     scopes: KnownScopes = field(default_factory=KnownScopes)
     contact_of: Callable[[str], Contact | None] = lambda _: None
+    permits: tuple[str, ...] = ()
+    is_reported: IsReported = lambda *_: False
 
 
 class DueJobs(Struct, frozen=True):
@@ -168,7 +176,8 @@ class TurnView(Struct, frozen=True):
         submitted: the runs that this turn's submissions will create.
         expired_claims: after a takeover, the claims that an outage has made too late.
         has_replaced: an occurrence that a manual run has replaced may need its skip.
-        following: frees the stranded runs that the survey found.
+        following: frees the stranded runs that the survey found, and makes schedules required as their tasks are.
+        not_idempotent: the runs among `TurnQuery.permits` whose task some worker has reported as `idempotent=False`.
         capacities: enough of the available workers for this turn's claims.
         passing: the IDs of the `schedules` that pass a burst, because a worker is idle for them.
     """
@@ -197,7 +206,8 @@ class TurnView(Struct, frozen=True):
     paced: tuple[str, ...] = ()
     submitted: Sequence[Claimable] = ()
     expired_claims: Sequence[Attempt] = ()
-    following: Sequence[FollowEdit] = ()
+    following: Sequence[FollowEdit | RequireByTask] = ()
+    not_idempotent: frozenset[str] = frozenset()
     passing: frozenset[str] = frozenset()
 
     @property
@@ -227,7 +237,8 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     found, scan_cursors, delivery_cursor = _find_work(db, query, takers, pools, demand, history)
     notifications, notification_cursors = _find_notifications(db, query, with_reserve, pools, history)
     claimable = _merge_scans(notifications, found)
-    following = _survey(db, query)
+    permitted = [run for run_id in query.permits if (run := memory.run(db, run_id)) is not None]
+    following = [*_survey(db, query), *_require_before_launch(db, query, memory, permitted)]
     slots = FreeSlots(planned, workers.first, pools, found)
     schedules, passing = _find_schedules(db, query, memory, slots)
     resuming_ids = coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)
@@ -262,6 +273,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         paced=tuple(query.paced),
         submitted=submitted,
         following=following,
+        not_idempotent=frozenset(run.run_id for run in runs_under(NOT_IDEMPOTENT, permitted, query.is_reported)),
         expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
     )
 
@@ -287,12 +299,22 @@ def _find_schedules(
     return tuple(rows.values()), frozenset(passing)
 
 
-def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit]:
+def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit | RequireByTask]:
     """Survey the next slice of the waiting work if that is due, and return the operations that free stranded runs."""
     if query.survey is None:
         return []
-    fleet = Fleet(query.connected, queries.drained_workers(db))
+    fleet = Fleet(query.connected, queries.drained_workers(db), is_reported=query.is_reported)
     return query.survey.advance(db, fleet, query.now_ms, query.served_s, query.cluster_version)
+
+
+def _require_before_launch(
+    db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, permitted: Iterable[Run]
+) -> Iterable[RequireByTask]:
+    """A new worker's first run may fail before the next survey."""
+    schedule_ids = {run.schedule_id for run in runs_under(REQUIRED, permitted, query.is_reported) if not run.is_job}
+    if not schedule_ids or not Feature.REQUIRED_BY_TASK.is_in(query.cluster_version):
+        return ()
+    return newly_required(memory.schedules(db, sorted(schedule_ids)), Fleet((), is_reported=query.is_reported))
 
 
 def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable[Attempt], epoch: int) -> list[Attempt]:

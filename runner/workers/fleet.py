@@ -12,7 +12,9 @@ from fencepost.models.jobs import JobBody
 from fencepost.models.status.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
 from fencepost.models.wording import printable
 from fencepost.runner.ids import is_worker_listed
+from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.contact import Contact
+from fencepost.runner.workers.reported_settings import REQUIRED, IsReported
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
@@ -34,11 +36,14 @@ class Fleet:
         *,
         complete: bool = True,
         polls_due_in_s: float = 0.0,
+        is_reported: IsReported = lambda *_: False,
     ) -> None:
         """Unless `complete`, some workers may not have polled yet, and only rejected arguments are reported.
 
         `polls_due_in_s` is how much longer a new owner waits before it takes a silent worker for lost.
+        `is_reported` also knows the settings of workers that have left.
         """
+        self.is_reported = is_reported
         self.complete = complete
         self.polls_due_in_s = polls_due_in_s
         self._connected, self._distinct, self._drained = connected, distinct_among(connected), drained
@@ -91,20 +96,32 @@ class Fleet:
         forms = self.task_forms(task, pool, namespace)
         return {each.name for form in forms for each in form.parameters if each.text_bytes is True} if forms else None
 
+    def requires(self, spec: ScheduleSpec) -> bool:
+        """Return whether a worker has reported that the task of a job or schedule declares `required=True`."""
+        if not isinstance(spec.target, TaskTarget):
+            return False
+        scope = spec.target.task, spec.pool, spec.namespace
+        return self.is_reported(REQUIRED, *scope) or REQUIRED in self._task_defaults(*scope)
+
     def describe_missed_defaults(self, call: TaskTarget, body: JobBody | ScheduleBody) -> str | None:
-        """Return a warning if a job or schedule lacks a default of its task: its author had not imported the task."""
+        """Return a warning if a job or schedule lacks a default of its task: its author had not imported the task.
+
+        `required=True` and `idempotent=False` apply anyway (`reported_settings`).
+        """
         retry, pool, namespace = body.retry, body.pool, body.namespace
         unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
         unset += [name for name in ("required", "idempotent") if getattr(body, name) is UNSET]
         if body.required_within_s is not UNSET and "required" in unset:
             unset.remove("required")  # the limit implies it
-        if body.required is True and body.required_within_s is UNSET:
+        if body.required is not False and body.required_within_s is UNSET:
             unset.append("required_within")
         if not unset:
             return None
         declared = self._task_defaults(call.task, pool, namespace) - (set() if retry == RetryBody() else {"retry"})
-        if NOT_REQUIRED in declared:
-            declared.add("required")
+        if REQUIRED in declared:
+            declared.remove(REQUIRED)
+        elif NOT_REQUIRED in declared:
+            declared.add(REQUIRED)
         missed = " and ".join(name for name in unset if name in declared)
         if not missed:
             return None

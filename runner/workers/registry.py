@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.tables.runs.open_attempts import HeldAttempts
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.runner.workers.offers import OfferBook
+from fencepost.runner.workers.reported_settings import ReportedSettings
 from fencepost.runner.workers.worker_groups import ConnectedWorkers, WorkerGroup, WorkerGroups
 from fencepost.worker.protocol import MAX_ITEMS, Binding, Held, Poll, Reports, SlotUpdate
 from fencepost.worker.protocol.declarations import NO_DECLARATIONS, Declarations
@@ -115,6 +116,7 @@ class WorkerRegistry:
         self._groups = WorkerGroups()
         self.polls = HeldPolls()
         self.offers = OfferBook()
+        self.reported_settings = ReportedSettings()
         self._last_sent: dict[str, frozenset[PollItem]] = {}
         self.permit_requests: dict[AttemptKey, PermitRequestSeen] = {}
 
@@ -231,6 +233,7 @@ class WorkerRegistry:
             update_number=0 if overtaking is None else overtaking.update_number,
             reported=frozenset() if overtaking is None else overtaking.reported,
         )
+        self.reported_settings.record(contact, same)
         self._store(contact)
         self._contacts.move_to_end(worker)
         return contact

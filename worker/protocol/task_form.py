@@ -97,8 +97,8 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
     """A registered task: its name and parameters, excluding the run context.
 
     Attributes:
-        defaults: the settings that it declares, such as `retry` or `required_within`, so that the owner can warn of
-            calls without them. `idempotent` is listed only if it is true, and a false `required` as `not_required`.
+        defaults: the settings that it declares, such as `retry` or `required_within`, for calls that lack them. A false
+            `required` or `idempotent` is listed as `not_required` or `not_idempotent`.
     """
 
     name: Name

@@ -41,6 +41,7 @@ from fencepost.runner.checkpoint.apply.rerun import backfill, follow_edit, reope
 from fencepost.runner.checkpoint.apply.retries import retry_now
 from fencepost.runner.checkpoint.apply.runs import admission, adoption, cancel, drain, materialise, prune, reports
 from fencepost.runner.checkpoint.apply.schedules import pause, pin_zone, schedule_changes
+from fencepost.runner.checkpoint.apply.schedules.write_schedules import require_by_task
 from fencepost.runner.checkpoint.apply.webhooks import endpoints, redeliver
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
@@ -76,6 +77,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Overdue,
     PinZone,
     Prune,
+    RequireByTask,
     SkipReplaced,
     WorkStranded,
 )
@@ -411,6 +413,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     FollowEdit: follow_edit.follow_edit,
     Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,
+    RequireByTask: require_by_task,
     ClusterTrouble: notifications.on_cluster_problem,
     ConditionChanged: notifications.on_condition_changed,
     WorkStranded: notifications.on_work_stranded,

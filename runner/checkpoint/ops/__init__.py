@@ -52,6 +52,7 @@ Op = (
     | schedule_ops.EndPause
     | schedule_ops.SkipReplaced
     | schedule_ops.PinZone
+    | schedule_ops.RequireByTask
     | schedule_ops.ClusterTrouble
     | schedule_ops.WorkStranded
     | schedule_ops.ConditionChanged

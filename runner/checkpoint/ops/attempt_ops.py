@@ -56,7 +56,8 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
         namespaces: likewise.
         earlier: what recent polls show of an earlier attempt of the run, added by the owner: it is running, or its
             worker has yet to report it.
-        idempotent: what the task declares in the worker's code. Only `false` has an effect.
+        idempotent: what the task declares in the worker's code, or `false` if any worker has reported that. Only
+            `false` has an effect.
     """
 
     worker: str

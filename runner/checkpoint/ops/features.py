@@ -231,3 +231,5 @@ class Feature(Enum):
     """The dictionaries in a task's arguments keep their order, and an edit of only that order is stored."""
     OPEN_PAUSES = 13
     """A schedule stores when a person paused it without an end, and a `disable` reports the end that it replaced."""
+    REQUIRED_BY_TASK = 13
+    """A schedule that does not set `required` is required while workers report that its task declares so."""

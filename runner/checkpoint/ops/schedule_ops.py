@@ -405,6 +405,17 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
     missed_times: tuple[int, ...] | UnsetType = UNSET
 
 
+class RequireByTask(Struct, frozen=True, tag="require_by_task"):
+    """Set or clear a schedule's `required_by_task`. That is no edit, so its `definition_revision` stays the same.
+
+    Refused (`stale_plan`) unless `schedule_revision` is that of its current definition.
+    """
+
+    schedule_id: str
+    schedule_revision: int
+    is_required: bool
+
+
 class PinZone(Struct, frozen=True, tag="pin_zone"):
     """Store the UTC offsets that a cron schedule is planned with.
 

@@ -7,13 +7,15 @@ from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
-from fencepost.runner.schedule_spec import Missed
+from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask, SetEnabled
+from fencepost.runner.schedule_spec import Missed, ScheduleSpec
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CommandTarget, "pipefail"): Feature.PIPEFAIL,
     (SetEnabled, "is_withdrawal"): Feature.OPEN_PAUSES,
+    RequireByTask: Feature.REQUIRED_BY_TASK,
+    (ScheduleSpec, "required_by_task"): Feature.REQUIRED_BY_TASK,
 }
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 REASONS_SINCE: Final[Mapping[str, Feature]] = {}

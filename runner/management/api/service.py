@@ -444,8 +444,10 @@ class Management:
         return await self.node.read(lambda db: job_rows.by_name(db, op.spec.namespace, op.spec.name) is not None)
 
     def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
-        """Return a submission with the default of `required` and its namespace's quota."""
-        if op.spec.required is UNSET:
+        """Return a submission with its task's or the default `required`, and its namespace's quota."""
+        if op.spec.required is UNSET and self.owner.fleet().requires(op.spec):
+            op = structs.replace(op, spec=structs.replace(op.spec, required=True))
+        elif op.spec.required is UNSET:
             op = structs.replace(op, spec=structs.replace(op.spec, required_by_default=True))
         return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op
 

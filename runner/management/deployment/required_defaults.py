@@ -17,6 +17,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.definitions.required import is_required_by_default
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+from fencepost.runner.target_fields import task_or_work_of
+from fencepost.runner.workers.fleet import Fleet
 
 _NEW_DEFAULT: Final = {
     True: "this makes work required by default, so its failures stay outstanding unless it sets `required = false`",
@@ -52,6 +54,20 @@ def with_required_defaults(db: sqlite3.Connection, op: Apply, plan: Deployment) 
         if default != bool(row.spec.required_by_default):
             changed[row.schedule_id] = default
     return replace(op, schedules=tuple(specs), required_defaults=changed or UNSET)
+
+
+def with_required_tasks(op: Apply, plan: Deployment, fleet: Fleet) -> Apply:
+    """Set `required_by_task` where a worker reports it, or where the stored schedule has it for the same task."""
+
+    def is_required(spec: ScheduleSpec) -> bool:
+        row = plan.live_row(spec)
+        if row is not None and row.spec.required_by_task:
+            return task_or_work_of(row.spec.target) == task_or_work_of(spec.target) or fleet.requires(spec)
+        return fleet.requires(spec)
+
+    return replace(
+        op, schedules=tuple(spec.as_required_by_task if is_required(spec) else spec for spec in op.schedules)
+    )
 
 
 def describe_new_defaults(db: sqlite3.Connection, op: Apply, plan: Deployment) -> list[str]:

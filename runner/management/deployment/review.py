@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import pruned_groups
 from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup, first_schedules
@@ -67,7 +68,7 @@ from fencepost.runner.management.deployment.large_pruning import begin_search
 from fencepost.runner.management.deployment.ownership import with_ownership
 from fencepost.runner.management.deployment.proved_renames import with_proved_renames
 from fencepost.runner.management.deployment.report import Report
-from fencepost.runner.management.deployment.required_defaults import with_required_defaults
+from fencepost.runner.management.deployment.required_defaults import with_required_defaults, with_required_tasks
 from fencepost.runner.owner.long_work import is_long_check
 from fencepost.runner.schedule_spec import ScheduleSpec
 
@@ -245,6 +246,8 @@ def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult
     if isinstance(plan, OpResult):
         return plan
     op = with_required_defaults(commit.tables, op, plan)
+    if commit.has(Feature.REQUIRED_BY_TASK):
+        op = with_required_tasks(op, plan, state.fleet)
     removed = (row.spec.full_name for row in plan.removed)
     affected = (*plan.new_names, *removed, *upstreams.upstreams_to_plan(commit, op, plan))
     op = replace(op, affected=affected or UNSET, successors=_successors(op, plan) or UNSET)

@@ -56,6 +56,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
     simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger_body(spec.trigger)
     shared: dict[str, Any] = {name: getattr(spec, name) for name in _SHARED_FIELDS}
     shared |= {
+        "required": spec.as_declared.required,
         TARGET_KINDS[kind_of(spec.target)].file_key: spec.target,
         "retry": retry_body(spec.retry),
         "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),
@@ -119,6 +120,7 @@ def schedule_form(
         after=trigger.schedule if isinstance(trigger, After) else None,
         manual=isinstance(trigger, Manual) or UNSET,
         params=spec.params,
+        required=spec.required,
         required_by_default=spec.is_required_by_default or UNSET,
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,

@@ -48,6 +48,7 @@ def received():
 
     @fencepost.task("export")
     def export(row: dict, label: str = ""):
+        assert label in {"", "x", "y"}
         rows.append(repr(row))
 
     return rows
@@ -104,7 +105,8 @@ def test_schedules_with_one_digest_each_keep_their_order(client, received):
     assert received == list(map(repr, rows.values()))
 
 
-def test_another_order_is_the_same_work(client, received):
+@pytest.mark.usefixtures("received")
+def test_another_order_is_the_same_work(client):
     put(client, "a", GIVEN, cron="0 6 * * *")
     with pytest.raises(fencepost.Refused) as refusal:
         put(client, "b", REVERSED, cron="0 6 * * *")

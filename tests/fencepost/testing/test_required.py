@@ -118,16 +118,6 @@ def test_a_bulk_rerun_of_outstanding_work_includes_expired_jobs(client):
     assert job.wait().state == "Succeeded"
 
 
-def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
-    flaky_task(required=True)
-    client.advance()  # the worker advertises the task
-    monkeypatch.setattr(task_policy, "_policies", {})
-    for result in (client.submit("pay", **JOB), client.put_schedule("shop/pay", task="pay", every=60)):
-        (warning,) = result.warnings
-        assert "the setting `required` that task pay declares will not apply" in warning
-    assert client.submit("pay", namespace="shop", id="b", required=True).warnings == ()
-
-
 def test_a_caller_that_has_not_imported_the_task_gets_the_safe_defaults(client, monkeypatch):
     flaky_task(required=False, idempotent=True)
     client.advance()

@@ -66,6 +66,7 @@ def of_schedule(
     old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool, hides_logins: bool
 ) -> tuple[ValueChange, ...]:
     """Compare two versions of a schedule or notification rule."""
+    old, new = old.as_declared, new.as_declared
     differs = list(map(ne, astuple(old), astuple(new), strict=False))
     if has_new_target and not differs[_TARGET]:
         # Either `1` has become `true`, which Python finds equal, or only a parameter's default is new.

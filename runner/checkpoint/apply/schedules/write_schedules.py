@@ -22,6 +22,8 @@ from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.schedules import first_watermark
 from fencepost.runner.checkpoint.apply.schedules.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import occurrence, zone_history
 from fencepost.runner.checkpoint.states.resolution import is_done
@@ -194,6 +196,18 @@ def put_required_defaults(commit: Commit, defaults: Mapping[str, bool]) -> None:
         values.append((row.schedule_id, _encode(commit, spec), commit.revision))
         commit.mark_changed(f"schedule:{row.schedule_id}")
     _write_in_batches(commit, _PUT_SPEC, values)
+
+
+def require_by_task(commit: Commit, op: RequireByTask) -> OpResult:
+    """Store whether a schedule's task makes it required. Its runs and skips keep their marks."""
+    row = commit.cache.schedule(op.schedule_id)
+    if row is None or row.spec.is_job or row.definition_revision != op.schedule_revision:
+        return OpResult("refused", "stale_plan")
+    spec = row.spec.as_required_by_task if op.is_required else row.spec.as_declared
+    if spec != row.spec:
+        _write_in_batches(commit, _PUT_SPEC, [(row.schedule_id, _encode(commit, spec), commit.revision)])
+        commit.mark_changed(f"schedule:{row.schedule_id}")
+    return OpResult("done")
 
 
 def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:

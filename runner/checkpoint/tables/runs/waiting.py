@@ -52,6 +52,7 @@ class Waiting(Struct, frozen=True, gc=False):
         was_queued: the run may have waited for its schedule's previous run until after `ready_ms`.
         failed_on: if the run's last `FAILED_STARTS` attempts did not start, the latest one's worker.
         calendar_ends: the name and last date of each calendar that the schedule excludes and will outlast.
+        declares_required: the schedule's own definition sets `required`, to either value.
     """
 
     what: Literal["schedule", "job", "run"]
@@ -65,6 +66,8 @@ class Waiting(Struct, frozen=True, gc=False):
     failed_on: str | None = None
     lacks_params: bool = False
     calendar_ends: tuple[tuple[str, str], ...] = ()
+    declares_required: bool = False
+    is_required_by_task: bool = False
 
 
 def _payload(table: str) -> str:
@@ -183,6 +186,8 @@ def _schedule(row: Sequence[Any]) -> Waiting | None:
         default_target(spec),
         lacks_params=has_required_params(spec),
         calendar_ends=tuple(calendar_ends(spec)),
+        declares_required=spec.as_declared.required is not msgspec.UNSET,
+        is_required_by_task=spec.required_by_task is True,
     )
 
 
