@@ -18,6 +18,9 @@ NOT_REQUIRED: Final = "not_required"
 """The name of `required=False` among the defaults that a worker advertises."""
 NOT_IDEMPOTENT: Final = "not_idempotent"
 """Likewise for `idempotent=False`."""
+DROPPED_DECORATOR: Final = (
+    "workers would call it without the decorator above @fencepost.task; put @fencepost.task first"
+)
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 

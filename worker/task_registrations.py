@@ -21,6 +21,7 @@ class Registration(NamedTuple):
         load: the top-level code that was running. Each load of a module has another code object.
         since: the `number` from which the name has stood for this function or a reload of it.
         conflict: the warning about the function that it replaced then, if any.
+        has_decorator_above: the decorator that registered it is not the first of its `def`.
     """
 
     number: int
@@ -29,6 +30,7 @@ class Registration(NamedTuple):
     load: CodeType | None
     since: int
     conflict: str = ""
+    has_decorator_above: bool = False
 
 
 _SCRIPT_MODULES: Final = frozenset({"__main__", "__mp_main__", "<run_path>"})
@@ -43,7 +45,15 @@ def record_registration(name: str, function: Callable[..., object], previous: Ca
     place = "" if code is None else f" at {code.co_filename}:{code.co_firstlineno}"
     if frame is not None and (code is None or code.co_name != code.co_qualname):  # perhaps made by a factory
         place += f" (registered from {frame.f_code.co_filename}:{frame.f_lineno})"
-    new = Registration(number, origin, origin[1] + place, frame and frame.f_code, number)
+    new = Registration(
+        number,
+        origin,
+        origin[1] + place,
+        frame and frame.f_code,
+        number,
+        "",
+        code is not None and _has_decorator_above(code),
+    )
     old = None if previous is None else _registrations.get(name)
     if old is not None and (previous == function or _is_reload(old, new)):
         new = new._replace(since=old.since, conflict=old.conflict)
@@ -53,6 +63,15 @@ def record_registration(name: str, function: Callable[..., object], previous: Ca
         new = new._replace(conflict=f"task {name} is registered twice: {conflict}")
         log_once(new.conflict)
     _registrations[name] = new
+
+
+def _has_decorator_above(code: CodeType) -> bool:
+    """Return whether the code that defines a function is now applying a decorator below the function's first."""
+    frame = inspect.currentframe()
+    while frame is not None and not any(each is code for each in frame.f_code.co_consts):
+        frame = frame.f_back
+    body_lines = (line for *_, line in code.co_lines() if line is not None and line > code.co_firstlineno)
+    return frame is not None and code.co_firstlineno < frame.f_lineno < min(body_lines, default=0)
 
 
 def _warn_about_second_import(previous: Callable[..., object] | None, function: Callable[..., object]) -> None:

@@ -3,17 +3,14 @@
 import sys
 from contextlib import suppress
 from inspect import getattr_static
-from types import FunctionType
+from types import CodeType, FunctionType
 from typing import Final
 
 from fencepost.worker.task import Function, registered
-from fencepost.worker.task_policy import policy_of
+from fencepost.worker.task_policy import DROPPED_DECORATOR, policy_of
 from fencepost.worker.task_registrations import defining_code, registration_of
 
 _MAX_VISITED: Final = 100
-
-_called_through_decorator: Final[dict[str, Function]] = {}
-"""Tasks whose dropped decorator a call has revealed. Nothing else can find that of a factory's local function."""
 
 
 def task_warnings(name: str, *, resolve_celery: bool = True) -> list[str]:
@@ -24,7 +21,7 @@ def task_warnings(name: str, *, resolve_celery: bool = True) -> list[str]:
     """
     registration = registration_of(name)
     found = (
-        dropped_decorator_warning(name, resolve_celery=resolve_celery),
+        later_wrapper_warning(name, resolve_celery=resolve_celery),
         registration and registration.conflict,
         missing_attempts_warning(name),
     )
@@ -48,30 +45,46 @@ def missing_attempts_warning(name: str) -> str | None:
     )
 
 
-def dropped_decorator_warning(name: str, outer: object = None, *, resolve_celery: bool = True) -> str | None:
-    """Return a warning if a decorator wraps a task after its registration, so that workers call it undecorated.
+def dropped_decorator_error(name: str, outer: object = None, *, resolve_celery: bool = True) -> str | None:
+    """Return an error if a decorator above `@task` wraps the function, so that workers would call it undecorated.
 
     Args:
         outer: the decorated function; by default, whatever has the function's name in its module.
     """
-    function = registered().get(name)
-    if function is None or (code := defining_code(function)) is None:
+    registration = registration_of(name)
+    if registration is None or not registration.has_decorator_above:
         return None
-    is_dropped = _called_through_decorator.get(name) is function
+    if (code := _wrapped_code(name, outer, resolve_celery=resolve_celery)) is None:
+        return None
+    return (
+        f"task {name} at {code.co_filename}:{code.co_firstlineno}: {DROPPED_DECORATOR}. If that decorator submits the"
+        f" task, apply it under another name instead: `{code.co_name}_later = decorator({code.co_name})`"
+    )
+
+
+def later_wrapper_warning(name: str, outer: object = None, *, resolve_celery: bool = True) -> str | None:
+    """Return a warning if a task was wrapped in another way. A profiler or a mock may do that, so it is no error."""
+    registration = registration_of(name)
+    if registration is None or registration.has_decorator_above:
+        return None
+    if (code := _wrapped_code(name, outer, resolve_celery=resolve_celery)) is None:
+        return None
+    return (
+        f"task {name} at {code.co_filename}:{code.co_firstlineno} was wrapped after its registration, and workers call"
+        " it without that wrapper; if they need it, apply it below @fencepost.task"
+    )
+
+
+def _wrapped_code(name: str, outer: object, *, resolve_celery: bool) -> CodeType | None:
+    """Return a task's code if a wrapper other than Celery's leads to its function."""
+    if (function := registered().get(name)) is None:
+        return None
     with suppress(Exception):  # wrappers are arbitrary objects
         decorated = _published_as(function) if outer is None else outer
-        if resolve_celery or not _is_celery_task(decorated):
-            is_dropped = is_dropped or not all(map(_is_celery_task, _wrappers(decorated, function, {})))
-    if not is_dropped:
-        return None
-    if outer is not None:
-        _called_through_decorator[name] = function
-    return (
-        f"task {name}: workers call it without the decorator above @fencepost.task at"
-        f" {code.co_filename}:{code.co_firstlineno}; move @fencepost.task above that decorator, unless it submits the"
-        " task, which would then submit itself forever; give such a wrapper its own name, as in"
-        f" `{code.co_name}_later = decorator({code.co_name})`"
-    )
+        is_readable = resolve_celery or not _is_celery_task(decorated)
+        if is_readable and not all(map(_is_celery_task, _wrappers(decorated, function, {}))):
+            return defining_code(function)
+    return None
 
 
 def _published_as(function: Function) -> object:

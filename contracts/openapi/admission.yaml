@@ -2496,13 +2496,16 @@ components:
           maxItems: 100
           default: []
         defaults:
-          description: the settings that it declares, such as `retry` or `required_within`, so that the owner can
-            warn of calls without them. `idempotent` is listed only if it is true, and a false `required` as `not_required`.
+          description: the settings that it declares, such as `retry` or `required_within`, for calls that lack
+            them. A false `required` or `idempotent` is listed as `not_required` or `not_idempotent`.
           type: array
           items:
             type: string
             maxLength: 64
           maxItems: 16
+        drops_decorator:
+          description: a decorator above `@task` wraps it, so the worker refuses every call.
+          type: boolean
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object

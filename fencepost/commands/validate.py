@@ -15,7 +15,7 @@ from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.task import registered
-lazy from fencepost.process.code_checks import code_warnings
+lazy from fencepost.process.code_checks import check_decorators, code_warnings
 lazy from fencepost.process.definitions import compare_second_import, load_definitions
 lazy from fencepost.process.source_notes import source_notes
 lazy from fencepost.schedules.json_schema import schedule_file_schema
@@ -73,6 +73,7 @@ def validate_files(arguments: Namespace) -> Exit:
         )
     report, definition_notes = validate(body, time.time_ns() // 1_000_000)
     if arguments.tasks:
+        check_decorators()
         report.warnings.extend([*code_warnings(body), *compare_second_import(arguments.tasks)])
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from fencepost.errors import InputError, InputErrors
 from fencepost.models.definitions import ApplyBody
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
@@ -15,13 +16,19 @@ from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import registered
 from fencepost.worker.task_policy import describe_unresolved, unresolved_names
-from fencepost.worker.task_warnings import task_warnings
+from fencepost.worker.task_warnings import current_names, dropped_decorator_error, task_warnings
 
 
 def checked_tasks(body: ApplyBody, tasks: Mapping[str, Signature]) -> tuple[str, ...]:
     """Return the tasks that accept the arguments of every schedule that calls them."""
     results = list(_check_calls(body, tasks))
     return tuple(sorted({call.task for _, call, _ in results} - {call.task for _, call, error in results if error}))
+
+
+def check_decorators() -> None:
+    """Raise InputError if a worker would refuse an imported task because of a decorator above `@task`."""
+    if errors := [InputError(error) for task in current_names() if (error := dropped_decorator_error(task))]:
+        raise InputErrors(errors) if len(errors) > 1 else errors[0]
 
 
 def code_warnings(body: ApplyBody) -> Iterator[str]:

@@ -1,6 +1,5 @@
 """A worker that follows the admission protocol, and leaves the calling of tasks to the test's thread or event loop."""
 
-import warnings
 from collections.abc import Generator, Iterable, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -46,7 +45,7 @@ from fencepost.worker.protocol import (
 from fencepost.worker.protocol.targets import method_of, supported_extensions
 from fencepost.worker.task import Function, Run, idempotent_setting, registered, stop_request
 from fencepost.worker.task_registrations import log_once
-from fencepost.worker.task_warnings import dropped_decorator_warning, task_warnings
+from fencepost.worker.task_warnings import task_warnings
 
 _BUSY: Final = Held(NAME, 1, "ended", observable=True)
 """Listed while no slot is offered. The owner would take an idle worker without slots to be shutting down."""
@@ -69,12 +68,10 @@ Calls: TypeAlias = Generator[PreparedCall, Result]
 
 
 def _warn_about(tasks: Iterable[str]) -> None:
-    """Log what a worker would. A dropped decorator is also a Python warning, which test runners show if all tests pass."""
+    """Log what a worker would."""
     for name in tasks:
         for each in task_warnings(name):
             log_once(each)
-        if (dropped := dropped_decorator_warning(name)) is not None:
-            warnings.warn(dropped, RuntimeWarning, stacklevel=1)
 
 
 def _stop_cause(call: PreparedCall, result: Result) -> StopCause | None:

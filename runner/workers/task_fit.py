@@ -15,6 +15,7 @@ from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, has_closed_type, json_type
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm, describe_run_annotation
+from fencepost.worker.task_policy import DROPPED_DECORATOR
 
 _MAX_LISTED: Final = 5
 _NAME: Final = re.compile(r"\w{1,64}", re.ASCII)
@@ -101,6 +102,8 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
     Callers choose the arguments and workers the parameters. The messages reach operators' alerts, so they quote only
     words that cannot pose as a link or a command.
     """
+    if task.drops_decorator:
+        yield DROPPED_DECORATOR
     known = {each.name: each for each in task.parameters}
     for name, value in call.args.items():
         if name not in known:

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias, get_args
 from fencepost.client.application.encoding.task_arguments import base64_arguments, encode_arguments
 from fencepost.client.application.encoding.unset_fields import with_unset_fields
 from fencepost.client.application.encoding.values import keeping_order, to_json
-from fencepost.client.application.task_call import TaskCall, check_current, warn_about_task
+from fencepost.client.application.task_call import TaskCall, check_current, check_task
 from fencepost.models.outstanding.resolutions import Decision
 from fencepost.worker.task_policy import duration_seconds, exception_names
 
@@ -136,7 +136,7 @@ def to_call(task: object, args: object) -> dict[str, object]:
         raise TypeError(f"task must be the task's name, such as 'billing.charge', or fencepost.call(...), not {kind}")
     if args is not None and not isinstance(args, Mapping):
         raise TypeError(f"args must map parameter names to values, such as {{'order': 42}}, not {type(args).__name__}")
-    warn_about_task(task)
+    check_task(task)
     return {"task": task, "args": encode_arguments(task, args or {})}
 
 

@@ -10,7 +10,12 @@ from fencepost.worker.protocol.task_form import describe_run_annotation
 from fencepost.worker.run_parameter import function_namespace, require_parameter_imports, task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
 from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
-from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning, task_warnings
+from fencepost.worker.task_warnings import (
+    dropped_decorator_error,
+    later_wrapper_warning,
+    missing_attempts_warning,
+    task_warnings,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +42,9 @@ def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
         ImportError: the type of the first parameter, or of one that is passed, needs a lazy import that fails.
     """
     name, function = _find_task(task)
-    for warning in filter(None, (dropped_decorator_warning(name, task), missing_attempts_warning(name))):
+    if error := dropped_decorator_error(name, task):
+        raise TypeError(error)
+    for warning in filter(None, (later_wrapper_warning(name, task), missing_attempts_warning(name))):
         log_once(warning)
     declared = behind_async_to_sync(function)
     parameters = task_parameters(name, declared)
@@ -71,9 +78,11 @@ def check_current(task: TaskCall) -> None:
         raise TypeError(f"this call would run another function, because {current.conflict}")
 
 
-def warn_about_task(name: str) -> None:
-    """Log the warnings about a task that is submitted, if this process has imported it."""
+def check_task(name: str) -> None:
+    """Check a task that is submitted by name, if this process has imported it. Raises TypeError, or logs warnings."""
     if number := _registration_number(name):
+        if error := dropped_decorator_error(name, resolve_celery=False):
+            raise TypeError(error)
         _warn_about_registration(name, number)
 
 

@@ -1,9 +1,8 @@
 """Definitions of tasks that would not do what they appear to: decorator order, names, `retry_on` and `**kwargs`."""
 
-import json
 import runpy
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from types import ModuleType
@@ -11,9 +10,10 @@ from types import ModuleType
 import pytest
 
 import fencepost
-from fencepost.client.application.arguments import to_call
 from fencepost.main import main
-from fencepost.worker.task_warnings import task_warnings
+from fencepost.worker.engine.python_tasks.signature import BadArguments, signatures
+from fencepost.worker.task import registered
+from fencepost.worker.task_warnings import dropped_decorator_error, task_warnings
 
 JOB = {"namespace": "shop", "id": "a"}
 MODULE = """\
@@ -54,15 +54,34 @@ def load(tmp_path, monkeypatch):
     return load
 
 
-def test_a_decorator_above_the_task_is_reported_at_the_call_in_tests_and_by_validate(client, load, caplog, capsys):
-    module = load(MODULE.format(decorators=f"@atomic()\n{TASK}") + 'fencepost.schedule("a/b", "book", every=60)')
-    warning = "bookings.py:13; move @fencepost.task above that decorator"
-    call = fencepost.call(module.book)
-    assert warning in caplog.text
-    with pytest.warns(RuntimeWarning, match=warning):
-        client.submit(call, **JOB)
-    assert main(["validate", "--tasks", "bookings", "--json"]) == 0
-    assert warning in json.loads(capsys.readouterr().out)["warnings"][0]
+def test_a_decorator_above_the_task_is_refused_at_the_call_and_by_validate(client, load, capsys):
+    module = load(MODULE.format(decorators=f"@atomic()\n{TASK}"))
+    with pytest.raises(TypeError, match=r"bookings\.py:13"):
+        fencepost.call(module.book)
+    with pytest.raises(TypeError, match=r"bookings\.py:13"):
+        client.submit("book", **JOB)
+    assert main(["validate", "--tasks", "bookings"]) == 2
+    assert "bookings.py:13" in capsys.readouterr().err
+
+
+def test_a_worker_refuses_only_the_task_with_a_decorator_above_it(client, load):
+    job = client.submit("book", delay=60, **JOB)
+    load(MODULE.format(decorators=f"@atomic()\n{TASK}"))
+    fencepost.task("other")(lambda: None)
+    other = client.submit("other", namespace="shop", id="other")
+    client.advance(120)
+    assert (other.status().state, job.status().state) == ("Succeeded", "Pending")
+    assert "@fencepost.task" in job.status().cannot_start
+    with pytest.raises(BadArguments):  # an owner of 0.12.0 would assign it
+        signatures(registered())["book"].convert_arguments({}, {})
+    load(MODULE.format(decorators=TASK))
+    assert job.wait().state == "Succeeded"
+
+
+def test_a_task_that_is_wrapped_later_still_runs(client, load):
+    module = load(MODULE.format(decorators=TASK) + "book = atomic()(book)")
+    assert client.submit(fencepost.call(module.book), **JOB).wait().state == "Succeeded"
+    assert len(task_warnings("book")) == 1
 
 
 @pytest.mark.parametrize(
@@ -76,7 +95,7 @@ def test_a_decorator_above_the_task_is_reported_at_the_call_in_tests_and_by_vali
 )
 def test_only_a_wrapper_above_the_task_is_reported(load, decorators, is_dropped):
     load(MODULE.format(decorators=decorators))
-    assert len(task_warnings("book")) == is_dropped
+    assert (dropped_decorator_error("book") is not None, task_warnings("book")) == (is_dropped, [])
 
 
 @pytest.mark.host
@@ -87,8 +106,9 @@ def test_only_a_wrapper_above_the_task_is_reported(load, decorators, is_dropped)
 )
 def test_the_decorator_of_celery_may_be_on_either_side(load, caplog, celery, order, is_dropped):
     module = load("import celery\n" + MODULE.format(decorators=order.format(c=celery, t=TASK)), f"b{id(caplog)}")
-    assert fencepost.call(module.book).task == "book"
-    assert (len(task_warnings("book")), "move @fencepost.task" in caplog.text) == (is_dropped, is_dropped)
+    with pytest.raises(TypeError) if is_dropped else nullcontext():
+        assert fencepost.call(module.book).task == "book"
+    assert (dropped_decorator_error("book") is not None, caplog.text) == (is_dropped, "")
 
 
 def make_payout(region, paid):
@@ -252,20 +272,13 @@ def test_a_duration_without_a_unit_is_refused(client):
         client.submit("work", delay="20", **JOB)
 
 
-def test_a_submission_by_name_reports_a_decorator_above_an_imported_task(load, caplog):
-    load(MODULE.format(decorators=f"@atomic()\n{TASK}"))
-    to_call("book", None)
-    assert "move @fencepost.task above" in caplog.text
-
-
-def test_a_decorator_above_a_task_in_a_factory_is_reported_too(client):
+def test_a_decorator_above_a_task_in_a_factory_is_refused_too():
     @library()
     @fencepost.task("book")
     def book(): ...
 
-    with pytest.warns(RuntimeWarning, match="move @fencepost.task above"):
-        client.submit(fencepost.call(book), **JOB)
-    assert len(task_warnings("book")) == 1
+    with pytest.raises(TypeError, match="decorator above"):
+        fencepost.call(book)
 
 
 SUBMITTING = """
@@ -285,8 +298,7 @@ def book():
 
 def test_the_advice_for_a_decorator_that_submits_its_task_works(client, load):
     load(SUBMITTING)
-    (warning,) = task_warnings("book")
-    advised = warning.split("`")[1]
+    advised = dropped_decorator_error("book").split("`")[1]
     module = load(SUBMITTING.replace("@decorator\n", "") + advised)
     module.book_later(client).wait()
     assert (module.calls, task_warnings("book")) == (["book"], [])

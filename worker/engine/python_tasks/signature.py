@@ -32,7 +32,8 @@ from fencepost.worker.run_parameter import (
 from fencepost.worker.task import Function, Run, behind_async_to_sync
 from fencepost.worker.task_annotations import Namespace, evaluate
 from fencepost.worker.task_logger import task_logger
-from fencepost.worker.task_policy import policy_of
+from fencepost.worker.task_policy import DROPPED_DECORATOR, policy_of
+from fencepost.worker.task_warnings import dropped_decorator_error
 from fencepost.worker.unpatched_dates import real_date_classes
 
 MAX_NESTED_BYTES: Final = 128 * 1024
@@ -90,6 +91,8 @@ class Signature:
         Raises:
             BadArguments: an argument is missing, unknown or invalid, or has an unknown field.
         """
+        if self.form.drops_decorator:
+            raise BadArguments(DROPPED_DECORATOR)
         for each in self.form.parameters:
             if each.required and each.name not in args:
                 fix = f"; {describe_run_annotation(each.name)}" if each.was_run else ""
@@ -226,7 +229,8 @@ def _inspect_parameter(
 
 def _build_form(task: str, parameters: tuple[Parameter, ...]) -> TaskForm:
     """Return a task's description for the owner; raise `Unfit` if the owner would reject it."""
-    form = TaskForm(task, parameters, policy_of(task).defaults or msgspec.UNSET)
+    drops_decorator = dropped_decorator_error(task, resolve_celery=False) is not None
+    form = TaskForm(task, parameters, policy_of(task).defaults or msgspec.UNSET, drops_decorator or msgspec.UNSET)
     try:
         return msgspec.convert(msgspec.to_builtins(form), TaskForm)  # msgspec checks the limits only when it decodes
     except msgspec.ValidationError as error:

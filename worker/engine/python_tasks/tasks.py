@@ -44,8 +44,9 @@ from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
 from fencepost.worker.task import CURRENT_TRACKER, Run, idempotent_setting, registered_hooks, stop_request
+from fencepost.worker.task_logger import task_logger
 from fencepost.worker.task_registrations import log_once
-from fencepost.worker.task_warnings import task_warnings
+from fencepost.worker.task_warnings import dropped_decorator_error, task_warnings
 
 STOP_GRACE_S: Final = Limits().stop_grace_s
 """How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
@@ -88,6 +89,8 @@ class TaskEngine:
         for name in tasks:
             for warning in task_warnings(name, resolve_celery=False):
                 log_once(warning)
+            if (error := dropped_decorator_error(name, resolve_celery=False)) is not None:
+                task_logger().error("%s", error)
         if tasks:
             instrumentation.install()
             flush_at_exit()
