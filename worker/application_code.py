@@ -13,9 +13,11 @@ _INSTALLED: Final = ("/site-packages/", "/dist-packages/")
 
 
 def is_application_code(module: str, code: CodeType, task_package: str) -> bool:
-    """Return whether code is in the task's package, or outside the standard library and installed distributions."""
+    """Return whether code is in the task's package, or outside the standard library, Fencepost and installed packages."""
     package = module.partition(".")[0]
-    is_library = package in sys.stdlib_module_names or _is_installed(package, code.co_filename)
+    is_library = (
+        package in sys.stdlib_module_names or package == "fencepost" or _is_installed(package, code.co_filename)
+    )
     return package == task_package or not is_library
 
 

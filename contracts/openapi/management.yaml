@@ -11797,6 +11797,7 @@ components:
       - contradicted
       - past_timeout
       - leftover_work
+      - task_helpers
       - failing_tasks
       - unsuccessful_jobs
       - retrying
@@ -12053,6 +12054,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/LeftoverWorkForm'
+        task_helpers:
+          type: array
+          items:
+            $ref: '#/components/schemas/TaskHelpersForm'
         failing_tasks:
           type: array
           items:
@@ -12350,6 +12355,28 @@ components:
           anyOf:
           - $ref: '#/components/schemas/TaskFailure'
           - type: 'null'
+    TaskHelpersForm:
+      description: A task whose run succeeded in the last day while a daemon thread, asyncio task or process of
+        it was running.
+      type: object
+      required:
+      - namespace
+      - task
+      - run_id
+      - helpers
+      properties:
+        namespace:
+          type: string
+        task:
+          type: string
+        run_id:
+          description: the latest such run.
+          type: string
+        helpers:
+          description: their names, for callers who may read evidence.
+          type:
+          - string
+          - 'null'
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object

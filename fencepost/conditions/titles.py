@@ -50,6 +50,7 @@ TITLES: Final = {
     "snapshot_space": "too little disk space for snapshots",
     "stranded": "work that no worker can run",
     "task_failing": "a failing task",
+    "task_helper": "a helper left running by a task",
     "tzdata_mismatch": "differing time zone data",
     "unhealthy_schedules": "unhealthy schedules",
     "unresolved": "runs with an unknown outcome",

@@ -211,6 +211,26 @@ def _leftover_work(status: StatusForm) -> Iterator[Finding]:
 
 
 @catalog.define(
+    "task_helper",
+    "info",
+    subject="task",
+    cause="In the last day, a run waited 5 minutes for a daemon thread, asyncio task or process that its task had"
+    " started. It then took that for a helper, and succeeded.",
+    next_step="Start a helper in `fencepost.detached()`. Wait for other work in the task.",
+    notify_after_s=None,
+)
+def _task_helper(status: StatusForm) -> Iterator[Finding]:
+    for each in status.task_helpers:
+        names = f": {each.helpers}" if each.helpers else ""
+        yield Finding(
+            f"Task {each.task} in {each.namespace} succeeded with a helper still running after 5 minutes{names}.",
+            each.task,
+            each.namespace,
+            run_id=each.run_id,
+        )
+
+
+@catalog.define(
     "endpoint",
     "warning",
     subject="endpoint",

@@ -3,23 +3,32 @@
 import _signal  # type: ignore[import-not-found]  # typeshed omits it
 import asyncio
 import threading
+from asyncio import sleep  # bound before a test can replace it
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
+from itertools import count
 from typing import Final, NoReturn
 
+from fencepost.log import get_logger
 from fencepost.testing.virtual_loop import close_after, outside_event_loop
 from fencepost.worker.engine.python_tasks.lifespans import BackgroundLoop
+from fencepost.worker.engine.python_tasks.task_attempt import with_background_work
 from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.python_tasks.task_result import Result
-from fencepost.worker.engine.tracked_work import instrumentation, thread_context
-from fencepost.worker.engine.tracked_work.tracking import Tracker
+from fencepost.worker.engine.tracked_work import instrumentation
+from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
+from fencepost.worker.protocol import BACKGROUND, leftover_work
 from fencepost.worker.task import CURRENT_TRACKER, Run, isolated_modules, registered_hooks
 
 _STOP_GRACE_S: Final = 10.0
+_HELPER_AFTER_S: Final = 10.0
+"""Real time, and so shorter than a worker's."""
 _POLL_S: Final = 0.005
 _set_handler: Final = _signal.signal
+
+_log = get_logger("testing")
 
 
 @dataclass(slots=True)
@@ -39,22 +48,33 @@ class PreparedCall:
     interruption: BaseException | None = None
 
     def call_blocking(self) -> Result:
-        thread_context.install()
-        hooks = (*registered_hooks(), self._note_interruption)
-        with _signals_as_on_a_worker(is_isolated=self.run.task in isolated_modules()):
-            return copy_context().run(call_blocking, self.function, self.run, hooks)
+        """Call a blocking task in this thread. A success waits for the work that it started."""
+        tracker = Tracker(self.package)
+        instrumentation.install()
+        result = self._call_in_this_thread(tracker)
+        try:
+            for delay_s in self._delays_s(result, tracker):
+                threading.Event().wait(delay_s)
+        except BaseException as fault:  # noqa: BLE001 - raised again once the attempt is recorded
+            self.interruption, result = fault, result._replace(unfinished=BACKGROUND)
+        tracker.is_closed = True
+        return with_background_work(result, tracker)
 
     async def call_async(self) -> Result:
         """Await an `async def` in its own asyncio task, or any other function in a thread.
 
-        A cancellation stops the task as a worker's shutdown does, and waits for the work that it has in flight.
+        A success waits for the work that it started. A cancellation stops the task as a worker's shutdown does, and
+        waits for the work that it has in flight.
         """
         tracker = Tracker(self.package)
         instrumentation.install()
         instrumentation.install_on_loop(asyncio.get_running_loop())
         running = asyncio.ensure_future(self._call_with(tracker))
         try:
-            return await asyncio.shield(running)
+            result = await asyncio.shield(running)
+            for delay_s in self._delays_s(result, tracker):
+                await sleep(delay_s)
+            return with_background_work(result, tracker)
         except asyncio.CancelledError as cancellation:
             self.interruption = cancellation
             if self.is_async:
@@ -62,21 +82,39 @@ class PreparedCall:
             else:
                 cancel_blocking(self.run, tracker)
             result = await running
+            if result.succeeded and not tracker.close_if_idle(Role.POSSIBLE_HELPER):
+                tracker.cancel_tasks()
+                return result._replace(unfinished=BACKGROUND)
             for _ in range(round(_STOP_GRACE_S / _POLL_S)):
                 if not (result.gave_up and tracker.is_work_in_flight()):
                     break
-                await asyncio.sleep(_POLL_S)
+                await sleep(_POLL_S)
             return result.with_work_of(tracker)
         finally:
             tracker.is_closed = True
 
     async def _call_with(self, tracker: Tracker) -> Result:
         if not self.is_async:  # the call's own thread is not work in flight
-            context = copy_context()
-            context.run(CURRENT_TRACKER.set, tracker)
-            return await asyncio.to_thread(context.run, self.call_blocking)
+            return await asyncio.to_thread(self._call_in_this_thread, tracker)
         CURRENT_TRACKER.set(tracker)
         return await call_async(self.function, self.run, (*registered_hooks(), self._note_interruption))
+
+    def _call_in_this_thread(self, tracker: Tracker) -> Result:
+        context, hooks = copy_context(), (*registered_hooks(), self._note_interruption)
+        context.run(CURRENT_TRACKER.set, tracker)
+        with _signals_as_on_a_worker(is_isolated=self.run.task in isolated_modules()):
+            return context.run(call_blocking, self.function, self.run, hooks)
+
+    def _delays_s(self, result: Result, tracker: Tracker) -> Iterator[float]:
+        """Yield the times to sleep until a success's work has ended. It reads no clock, because a test may freeze it."""
+        helper_poll = round(_HELPER_AFTER_S / _POLL_S)
+        for poll in count() if result.succeeded and not result.unfinished else ():
+            if poll == helper_poll:  # otherwise the test would be slow, or hang, without a reason
+                work = tracker.running_work(Role.POSSIBLE_HELPER)
+                _log.warning("task_work_still_running", task=self.run.task, work=work, fix=leftover_work.FIX)
+            if tracker.close_if_idle(Role.POSSIBLE_HELPER if poll < helper_poll else Role.WORK) or tracker.killed:
+                return
+            yield _POLL_S
 
     @contextmanager
     def _note_interruption(self, _run: Run) -> Iterator[None]:

@@ -95,7 +95,7 @@ def pool_job_after_a_failure(run):
 
 @isolated
 def thread(run):
-    threading.Thread(target=send_later, args=(run, "thread"), name="sender", daemon=False).start()
+    threading.Thread(target=send_later, args=(run, "thread"), daemon=False).start()
     return RESULT
 
 

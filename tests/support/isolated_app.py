@@ -15,7 +15,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 from fencepost import RetryLater, around_task, detached, task
@@ -128,6 +128,21 @@ def leave(run, place: Path, what: str):
         case "own process":
             multiprocessing.get_context("fork").Process(target=deaf, args=(run, place)).start()
     return "charged"
+
+
+@task("mails", isolation="process")
+async def mails(_run, how: str):
+    """Return while an asyncio task has yet to print."""
+
+    async def send():
+        if how == "in thread":
+            await asyncio.to_thread(time.sleep, 2.2)  # longer than an asyncio task gets
+        else:
+            await asyncio.sleep(0.05 if how == "quick" else 3600)
+        print("sent")
+
+    with detached() if how == "detached" else nullcontext():
+        asyncio.create_task(send())  # noqa: RUF006 - the loop's timer keeps it
 
 
 @task("hands-off", isolation="process")

@@ -58,6 +58,9 @@ SHARED_THREADS = """
 import asyncio, contextvars, functools, multiprocessing.pool, queue, threading
 from concurrent.futures import Future, ThreadPoolExecutor
 import fencepost, structlog
+from fencepost.worker.engine.python_tasks import tasks
+
+tasks.HELPER_AFTER_S = 0  # for the consumers that are not detached
 
 def describe():
     try:

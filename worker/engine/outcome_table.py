@@ -32,7 +32,7 @@ class Ending(Enum):
     SUCCESS_AFTER_STOP = "success_after_stop"
     """It reported success after a stop request reached it, so it may have finished or given up."""
     UNFINISHED = "unfinished"
-    """It reported success, but a hook then raised or a background process was killed. The engine names which."""
+    """It reported success, but a hook then raised or background work was killed. The engine names which."""
     WORK_IN_FLIGHT = "work_in_flight"
     """A task raised after a stop request, but work that it had in flight did not fail and may have completed."""
     FAILED = "failed"

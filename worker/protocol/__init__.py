@@ -375,7 +375,7 @@ INTERRUPTED: Final = "interrupted"
 HOOK: Final = "hook"
 """The `stop_cause` of a task that succeeded, but one of whose hooks then raised, as a failed commit does."""
 BACKGROUND: Final = "background"
-"""The `stop_cause` of work that reported success before its background processes had finished, which were killed."""
+"""The `stop_cause` of work that reported success before its background processes or asyncio tasks were killed."""
 
 
 class ConfirmStopped(Report, frozen=True, tag="confirm_stopped", kw_only=True):

@@ -1,4 +1,4 @@
-"""The report that a task's function has finished, while its attempt waits for work that the function started."""
+"""The reports on work that a task's function started, and that was still running when the function finished."""
 
 from typing import Final
 
@@ -9,6 +9,8 @@ Voters of every release keep an `Accept` for another execution as evidence, and 
 therefore survives whatever then happens to the worker or the owner.
 """
 FIX: Final = "start shared helpers in fencepost.lifespan or fencepost.detached(), and wait for other work in the task"
+HELPERS: Final = "left as a helper: "
+"""Begins a note in the evidence of a success. Names follow it. `status` finds such attempts by this text."""
 _MAX_PART: Final = 400
 
 

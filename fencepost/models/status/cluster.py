@@ -21,6 +21,7 @@ from fencepost.models.status.conditions import (
     QuotaForm,
     RetryingForm,
     SurveyForm,
+    TaskHelpersForm,
     UnappliedForm,
     UnresolvedHostForm,
     UnsuccessfulJobsForm,
@@ -442,6 +443,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     contradicted: list[ContradictedForm] = []
     past_timeout: list[PastTimeoutForm] = []
     leftover_work: list[LeftoverWorkForm] = []
+    task_helpers: list[TaskHelpersForm] = []
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     retrying: list[RetryingForm] = []

@@ -298,6 +298,20 @@ class LeftoverWorkForm(Struct, frozen=True):
     says: str
 
 
+class TaskHelpersForm(Struct, frozen=True):
+    """A task whose run succeeded in the last day while a daemon thread, asyncio task or process of it was running.
+
+    Attributes:
+        run_id: the latest such run.
+        helpers: their names, for callers who may read evidence.
+    """
+
+    namespace: str
+    task: str
+    run_id: str
+    helpers: str | None
+
+
 class QuotaForm(Struct, frozen=True):
     """A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`."""
 

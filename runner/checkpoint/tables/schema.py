@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.tables.schema_triggers import TRIGGERS
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
 from fencepost.runner.target_fields import CONTAINER_LISTS, FIELD_ROLES, POD_SPEC_LIMITS, Role
+from fencepost.worker.protocol.leftover_work import HELPERS
 
 _HEAD: Final = """
 CREATE TABLE head (
@@ -360,6 +361,7 @@ RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
 """SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
 LOST_ATTEMPT: Final = "(state = 'Quiesced' OR state = 'Unknown')"
+LEFT_HELPERS: Final = f"attempts.state = 'Succeeded' AND instr(evidence, '{HELPERS}')"
 UNSUCCESSFUL: Final = "ended_ms IS NOT NULL AND state != 'Succeeded'"
 RETRYING: Final = "last_error_ms IS NOT NULL AND (state = 'Pending' OR state = 'Active')"
 """SQL: the run awaits or makes a retry after an error."""
@@ -569,6 +571,7 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_in_pool ON attempts (authority, exempt, ended_ms, released) WHERE {HOLDING}",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     f"CREATE INDEX attempts_lost ON attempts (IFNULL(ended_ms, claimed_ms)) WHERE {LOST_ATTEMPT}",
+    f"CREATE INDEX attempts_with_helpers ON attempts (ended_ms) WHERE {LEFT_HELPERS}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     "CREATE INDEX queued_events_in_order ON queued_events (schedule_id, priority, turn, count)",

@@ -65,6 +65,11 @@ def sync():
 async def spawn():
     await asyncio.create_subprocess_exec("sh", "-c", "until [ -e release ]; do sleep 0.1; done")
     return 42
+
+@fencepost.task("mail")
+async def mail():
+    asyncio.create_task(asyncio.sleep(600))
+    return "queued"
 """
 EMBEDDED = """
 import os, signal, sys, time, fencepost, jobs
@@ -157,14 +162,16 @@ def fencepost(app, arguments):
 def test_leftover_work_is_explained_and_a_shutdown_keeps_the_result(app, submit, line):
     worker = app.start_worker(line, FENCEPOST_TERMINATION_GRACE="4")
     jobs = [submit("sync"), submit("spawn")]
+    mail = submit("mail")
     raised = "the function raised ConnectionError: busy, but the run waits for thread metrics; start shared helpers in"
-    wait_for("the reports", lambda: fencepost(app, "status || true").count("with leftover work") == 2)
+    wait_for("the reports", lambda: fencepost(app, "status || true").count("with leftover work") == 3)
     assert raised in fencepost(app, "status || true")
     worker.terminate()
     worker.wait(HANG_S)
     shown = fencepost(app, "show shop/sync"), fencepost(app, "show shop/spawn")
     assert raised in shown[0]
     assert "the function returned 42, but the run waits for process" in shown[1]
+    assert (mail.status().state, mail.status().reported_result) == ("Quiesced", "succeeded")
     if line == WORKER:
         assert [(each.status().state, each.status().reason) for each in jobs] == [("Quiesced", "interrupted")] * 2
         assert "the function had raised, but work that it started" in shown[0]

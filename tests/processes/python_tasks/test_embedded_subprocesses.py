@@ -21,8 +21,10 @@ import asyncio, contextlib, ctypes, os, signal, subprocess, sys, threading, time
 from os import wait as imported_wait
 from unittest import mock
 import fencepost, psutil
+from fencepost.worker.engine.python_tasks import tasks
 from fencepost.worker.task import CURRENT_TRACKER
 
+tasks.HELPER_AFTER_S = 0
 prctl = ctypes.CDLL(None).prctl
 if sys.argv[1] == "subreaper":
     prctl(36, 1, 0, 0, 0)

@@ -12,7 +12,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from fencepost.worker.engine.commands.record import HELPERS
+from fencepost.worker.engine.commands.record import HELPERS, Limits
 from fencepost.worker.engine.isolation.open_files import flush_open_files
 from fencepost.worker.engine.isolation.task_signals import is_stopped_by_keeper
 from fencepost.worker.engine.linux import host
@@ -41,6 +41,7 @@ EXIT_EXCLUDED: Final = 119
 """The fallback exit status after an exception that `retry_on` does not list."""
 _LEFTOVER_GRACE_S: Final = 5.0
 """Less than the keeper's grace period, so that a process that was asked to stop can still exit normally."""
+_BACKGROUND: Final = "background"  # `protocol.BACKGROUND`; importing that would slow every isolated start
 _POLL_S: Final = 0.01
 _AFTER_JOINING: Final = -1
 
@@ -78,7 +79,8 @@ class TaskExit:
         """
         self._result, tracker = result, self._tracker
         self._function_finished.set()
-        if result.succeeded and not result.unfinished and tracker is not None and tracker.delays_exit():
+        is_success = result.succeeded and not result.unfinished
+        if is_success and tracker is not None and (tracker.delays_exit() or tracker.running_tasks()):
             with suppress(OSError):
                 (self._folder / RETURNED).touch()
         else:
@@ -97,6 +99,8 @@ class TaskExit:
         is_final = self._stop_facts is not None and not self._result.gave_up
         if self._result.gave_up:
             _wait_while(tracker.is_work_in_flight, loop, _LEFTOVER_GRACE_S)
+        if loop is not None and self._stop_facts is None:
+            self._wait_for_tasks(tracker, loop)
         if loop is not None:
             _cancel_leftover_tasks(loop, tracker.children if registered_lifespans() else None)
         if self._result.gave_up:
@@ -108,6 +112,15 @@ class TaskExit:
             self._store()
         with detached():
             self._leave_lifespans()  # last, so that it cannot decide the outcome
+
+    def _wait_for_tasks(self, tracker: Tracker, loop: asyncio.AbstractEventLoop) -> None:
+        """Give a success's asyncio tasks the time that its processes get, and interrupt it if they need more."""
+        has_threads = tracker.watch_threads()
+        _wait_while(lambda: tracker.running_tasks() and has_threads(), loop)
+        _wait_while(tracker.running_tasks, loop, Limits().leftover_wait_s)
+        if names := tracker.running_tasks():
+            fix = "await it, or start it in fencepost.detached()"
+            self._result = self._result.with_note(f"cancelled {names}; {fix}")._replace(unfinished=_BACKGROUND)
 
     def _exit_status(self) -> int:
         if self._result.possibly_completed or self._result.unfinished:
@@ -190,7 +203,7 @@ def _end_main_thread_at(finished: threading.Event) -> None:
     )
 
 
-def _wait_while(is_busy: Callable[[], bool], loop: asyncio.AbstractEventLoop | None, limit_s: float = inf) -> None:
+def _wait_while(is_busy: Callable[[], object], loop: asyncio.AbstractEventLoop | None, limit_s: float = inf) -> None:
     """Poll until `is_busy` is false or `limit_s` has passed, running `loop` meanwhile."""
     until_s = time.monotonic() + limit_s
     while is_busy() and time.monotonic() < until_s:

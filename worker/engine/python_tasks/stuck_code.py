@@ -23,7 +23,7 @@ def _describe(stack: list[FrameType], package: str) -> str:
     """Name the innermost frame of application code, and the library function that it waits for."""
     for frame in stack:
         module = str(frame.f_globals.get("__name__"))
-        if not module.startswith("fencepost.") and is_application_code(module, frame.f_code, package):
+        if is_application_code(module, frame.f_code, package):
             return _line(frame) if frame is stack[0] else f"{_line(frame)} (waiting at {_line(stack[0])})"
     return _line(stack[0])
 

@@ -12,9 +12,11 @@ from fencepost.worker.engine.python_tasks import task_log
 from fencepost.worker.engine.python_tasks.signature import BadArguments, Signature
 from fencepost.worker.engine.python_tasks.task_result import Result, one_line
 from fencepost.worker.engine.shifted_time import shifted_local_time
+from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import (
     AFTER_STOP,
+    BACKGROUND,
     CUT_OFF,
     EXPLICIT,
     LISTED,
@@ -23,6 +25,7 @@ from fencepost.worker.protocol import (
     Claim,
     TaskTarget,
 )
+from fencepost.worker.protocol.leftover_work import HELPERS
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Run, job_id_of
 from fencepost.worker.task_policy import policy_of
@@ -120,6 +123,20 @@ def task_ending(result: Result, *, saw_stop: bool) -> Ending:
     if result.permanent:
         return Ending.PERMANENT
     return Ending.FAILED if result.called else Ending.NOT_STARTED
+
+
+def awaited_role(ending: Ending, *, is_helper_due: bool) -> Role:
+    """Return the lowest role of the tracked work that keeps an attempt open, once its function has finished."""
+    if ending is not Ending.COMPLETED:
+        return Role.LIBRARY  # a retry, rerun or confirmed cancellation may follow, so everything must have stopped
+    return Role.WORK if is_helper_due else Role.POSSIBLE_HELPER
+
+
+def with_background_work(result: Result, tracker: Tracker) -> Result:
+    """Add to a success what became of the work that it left running. The tracker is closed."""
+    if result.succeeded and tracker.killed:
+        return result.with_note(f"{tracker.killed} was killed")._replace(unfinished=result.unfinished or BACKGROUND)
+    return result.with_note(HELPERS + tracker.helpers) if tracker.helpers else result
 
 
 def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:

@@ -29,17 +29,19 @@ from fencepost.worker.engine.python_tasks.running_calls import RunningCalls
 from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.engine.python_tasks.task_attempt import (
     accept_arguments,
+    awaited_role,
     build_run,
     log_if_failed,
     task_ending,
     task_outcome,
+    with_background_work,
 )
 from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.python_tasks.task_result import Result, escape, one_line
 from fencepost.worker.engine.tracked_work import instrumentation
 from fencepost.worker.engine.tracked_work.sentinel import Sentinels
 from fencepost.worker.engine.tracked_work.subprocess_exits import SubprocessExits
-from fencepost.worker.engine.tracked_work.tracking import Tracker
+from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
@@ -54,6 +56,8 @@ STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
 """How long after a request a stop is unconfirmed. The owner's default for a cancellation is the same."""
 LEFTOVERS_AFTER_S: Final = 5.0
 """How long a call waits for tracked work before it reports that to the cluster."""
+HELPER_AFTER_S: Final = 300.0
+"""How long a success waits for a `Role.POSSIBLE_HELPER`."""
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _SIGNAL_POLL_S: Final = 0.1
@@ -226,7 +230,7 @@ class Call:
         self.pool = pool
         self.is_stuck = False
         self.result: Result | None = None
-        self._report_leftovers_at_s = float("inf")
+        self._waiting_since_s = float("inf")
         self._has_reported_leftovers = self._has_awaited_signal = False
         self._awaited_signal_s = 0.0
         self._note = note
@@ -329,6 +333,10 @@ class Call:
         """Log where the task is stuck, and report that unless the owner is itself waiting for a cancellation."""
         if self._is_debugged:
             return
+        if self._awaited(self.result) > Role.LIBRARY and not self._tracker.running_work(Role.WORK):
+            # The task has succeeded, and this wait has its own limit.
+            self._timer = self._loop.call_later(STOP_DEADLINE_S, self._report_unconfirmed_stop, cause)
+            return
         self.is_stuck = True
         tasks = [*filter(None, [self._body]), *self._tracker.children.copy()]
         location = stuck_code.locate(self._tracker.busy_threads(), tasks, self._tracker.package)
@@ -427,23 +435,35 @@ class Call:
                 self._has_awaited_signal = self._awaited_signal_s >= exits.signal_wait_s()
                 self._loop.call_later(_SIGNAL_POLL_S, self._finish_when_idle, result, cause)
                 return
-        completed = result is not None and self._ending(result) is Ending.COMPLETED
-        running = self._tracker.close_if_idle(ignore_background=completed)
-        if self._tracker.is_closed:
+        if self._tracker.close_if_idle(self._awaited(result)):
             self._calls.finish(self)
             if not self._next_report.cancelled():  # otherwise nobody observes the call any more
-                self._publish(self._build_outcome(result, cause, running))
+                self._publish(self._build_outcome(result, cause))
             elif self._timer is not None:
                 self._timer.cancel()
             return
-        if self._clock.mono_s() >= self._grace_until_s and not completed:
-            self._tracker.cancel_tasks()
-        if poll_s < _MAX_POLL_S <= 2 * poll_s:
-            task, fix = self._run.task, leftover_work.FIX
-            _log.warning("task_work_still_running", task=task, run_id=self._run.id, waiting_for=running, fix=fix)
         if result is not None:
+            result = self._cancel_tasks_if_due(result)
             self._note_wait(result, is_lasting=poll_s >= _MAX_POLL_S)
         self._loop.call_later(poll_s, lambda: self._finish_when_idle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
+
+    def _awaited(self, result: Result | None) -> Role:
+        ending = Ending.NOT_STARTED if result is None or self._tracker.killed else self._ending(result)
+        return awaited_role(ending, is_helper_due=self._clock.mono_s() - self._waiting_since_s >= HELPER_AFTER_S)
+
+    def _cancel_tasks_if_due(self, result: Result) -> Result:
+        """Cancel the asyncio tasks that have outlasted a stop request. That request has then reached a success.
+
+        At a shutdown, those of a success get as long as the function would have.
+        """
+        is_work_at_shutdown = result.succeeded and self._cause is StopCause.SHUTDOWN
+        if not (self._is_interrupted if is_work_at_shutdown else self._clock.mono_s() >= self._grace_until_s):
+            return result
+        names = self._tracker.running_tasks()
+        if self._tracker.cancel_tasks() and result.succeeded:
+            stop_request(self._run).was_seen = True
+            return result.with_note(f"cancelled {names}")
+        return result
 
     def _blame_shutdown(self, result: Result) -> Result:
         """Record that the task may have returned or raised only because a shutdown's signal killed its subprocess."""
@@ -455,10 +475,11 @@ class Call:
 
     def _note_wait(self, result: Result, *, is_lasting: bool) -> None:
         """Keep the result, and report the wait once: after a delay, or sooner if this process is about to exit."""
+        now_s = self._clock.mono_s()
         if self.result is None:
-            self.result, self._report_leftovers_at_s = result, self._clock.mono_s() + LEFTOVERS_AFTER_S
+            self.result, self._waiting_since_s = result, now_s
         is_exiting = is_lasting and self._calls.is_worker_stopping() and self._cause is not None
-        if not self._has_reported_leftovers and (is_exiting or self._clock.mono_s() >= self._report_leftovers_at_s):
+        if not self._has_reported_leftovers and (is_exiting or now_s - self._waiting_since_s >= LEFTOVERS_AFTER_S):
             self._has_reported_leftovers = True
             self._calls.report_leftovers(self.key, self._describe_wait(result))
 
@@ -466,13 +487,13 @@ class Call:
         evidence = result.evidence if result.called else f"was not called ({result.evidence})"
         if result.succeeded and not evidence.startswith(("returned", "called")):  # it has only notes, if anything
             evidence = f"returned ({evidence})" if evidence else "returned"
-        return leftover_work.describe_wait(evidence, one_line(self._tracker.running_work()))
+        return leftover_work.describe_wait(evidence, one_line(self._tracker.running_work(self._awaited(result))))
 
     def _ending(self, result: Result) -> Ending:
         """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
         return task_ending(result, saw_stop=self._cause is not None and stop_request(self._run).has_reached_task)
 
-    def _build_outcome(self, result: Result | None, cause: StopCause | None, left_running: str) -> Outcome:
+    def _build_outcome(self, result: Result | None, cause: StopCause | None) -> Outcome:
         """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called.
 
         Args:
@@ -483,16 +504,15 @@ class Call:
             return apply_verdict(refusal, "task", Ending.NOT_STARTED, cause)
         if self._cause is not None:  # otherwise only the task itself can have called `run.cancel`
             result = result.with_work_of(self._tracker)
-        ending = self._ending(result)
-        cause = self._cause if ending in {Ending.SUCCESS_AFTER_STOP, Ending.WORK_IN_FLIGHT} else cause
         if self._note:
             result = result.with_note(self._note)
-        if cause is StopCause.SHUTDOWN and not result.succeeded:
-            result = result.with_note("stopped by a shutdown of its worker")
-        if left_running:
-            result = result.with_note(f"left running: {left_running}")
         if self._blocked_at:
             result = result.with_note(f"blocked the event loop at {self._blocked_at}")
+        result = with_background_work(result, self._tracker)
+        ending = self._ending(result)
+        cause = self._cause if ending in {Ending.SUCCESS_AFTER_STOP, Ending.WORK_IN_FLIGHT} else cause
+        if cause is StopCause.SHUTDOWN and not result.succeeded:
+            result = result.with_note("stopped by a shutdown of its worker")
         outcome = task_outcome(result, ending, cause, self._clock.wall_ms())
         if not result.logged:
             log_if_failed(self._run, outcome, postponed=result.postponed, idempotent=idempotent_setting(self._run))

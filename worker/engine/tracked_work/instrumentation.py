@@ -28,7 +28,7 @@ from fencepost.worker.application_code import is_application_code
 from fencepost.worker.engine.python_tasks.task_result import exit_status
 from fencepost.worker.engine.tracked_work import anyio_threads, thread_context
 from fencepost.worker.engine.tracked_work.builtin_wrapper import BuiltinWrapper
-from fencepost.worker.engine.tracked_work.tracking import Tracker
+from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
 from fencepost.worker.task import CURRENT_TRACKER, detached
 
 Original = Callable[..., Any]
@@ -193,7 +193,7 @@ def _submit_and_track(name: str, tracker: Tracker, submit: Original, /, *args: A
 
 
 def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /, *args: Any, **kwargs: Any) -> None:
-    """Initialize a `multiprocessing` pool's result with `init`, and track its job as background work.
+    """Initialize a `multiprocessing` pool's result with `init`, and track its job.
 
     Terminating a `ThreadPool` does not stop its threads.
     """
@@ -285,9 +285,10 @@ def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: An
         _observe_signals()
         handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
         tracker.watch_exit(process.pid, handle, circumstances)
-    if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
+    role = Role.POSSIBLE_HELPER if _called_by_application(tracker) else Role.LIBRARY
+    if role is not Role.LIBRARY or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         is_joined = isinstance(process, BaseProcess) and not process.daemon
-        tracker.add_process(process.pid, handle, is_background=lambda: True, delays_exit=is_joined)
+        tracker.add_process(process.pid, handle, lambda: role, delays_exit=is_joined)
 
 
 def _run_shell(tracker: Tracker, system: Original, /, *args: Any, **kwargs: Any) -> Any:
@@ -306,7 +307,7 @@ def _start_asyncio_process(
 ) -> None:
     """Initialize an asyncio subprocess and track it, unless it belongs to anyio's process pool.
 
-    A library's is background work while it can be sent more input. It then looks like a helper that later tasks share,
+    A library's delays no success while it can be sent more input. It then looks like a helper that later tasks share,
     such as Playwright's driver.
     """
     init(process, transport, *args, **kwargs)
@@ -318,7 +319,9 @@ def _start_asyncio_process(
         with tracker.starting_process() as circumstances:
             tracker.watch_exit(process.pid, process, circumstances)
         is_of_library = _called_by_library(tracker)
-        tracker.add_process(process.pid, process, is_background=lambda: is_of_library and _accepts_input(process))
+        tracker.add_process(
+            process.pid, process, lambda: Role.LIBRARY if is_of_library and _accepts_input(process) else Role.WORK
+        )
 
 
 def _accepts_input(process: asyncio.subprocess.Process) -> bool:

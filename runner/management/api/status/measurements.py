@@ -16,6 +16,7 @@ from fencepost.models.status.conditions import (
     LeftoverWorkForm,
     QuotaForm,
     SurveyForm,
+    TaskHelpersForm,
     UnsuccessfulJobsForm,
     plain_reason,
 )
@@ -23,12 +24,13 @@ from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINIT
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
-from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.runner.checkpoint.states.evidence import exception_class, reports_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs import job_rows, used_ids
 from fencepost.runner.checkpoint.tables.outstanding import resolved
 from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
+from fencepost.runner.checkpoint.tables.schema import LEFT_HELPERS
 from fencepost.runner.checkpoint.tables.status.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
@@ -39,10 +41,17 @@ from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
+from fencepost.worker.protocol.leftover_work import HELPERS
 
 REUSE_S_PER_ROW: Final = 0.000_3
 """About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
 MIN_REUSED_ROWS: Final = 2_000
+_HELPERS_WINDOW_MS: Final = 86_400_000
+_LATEST_WITH_HELPERS: Final = f"""
+    SELECT namespace, needs, run_id, MAX(latest.at_ms) FROM (
+        SELECT run_id, ended_ms AS at_ms FROM attempts INDEXED BY attempts_with_helpers
+        WHERE {LEFT_HELPERS} AND ended_ms > ? ORDER BY ended_ms DESC LIMIT 1000
+    ) AS latest CROSS JOIN runs USING (run_id) WHERE needs IS NOT NULL GROUP BY namespace, needs"""  # noqa: S608 - only constants
 
 
 @dataclass(slots=True, eq=False)
@@ -132,6 +141,16 @@ def leftover_work_forms(
         run, attempt = min(members, key=lambda each: (each[1].claimed_ms, each[1].run_id))
         says = describe_leftovers(attempt, with_evidence=may_read_output(principal, run))
         yield LeftoverWorkForm(namespace, task, len(members), run.run_id, says)
+
+
+def task_helper_forms(db: sqlite3.Connection, principal: Principal, now_ms: int) -> Iterator[TaskHelpersForm]:
+    for namespace, task, run_id, _ in db.execute(_LATEST_WITH_HELPERS, (now_ms - _HELPERS_WINDOW_MS,)).fetchall():
+        if may_access(principal, namespace):
+            messages = (each.message or "" for attempt in queries.attempts(db, run_id) for each in reports_of(attempt))
+            names = "; ".join(messages).rpartition(HELPERS)[2].partition(";")[0]
+            may_read = may_read_output(principal, queries.run(db, run_id))
+            # Clients display text in backticks as a command.
+            yield TaskHelpersForm(namespace, task, run_id, names.replace("`", "'") if may_read else None)
 
 
 def contradicted_forms(db: sqlite3.Connection, principal: Principal, limit: int) -> Iterator[ContradictedForm]:

@@ -30,7 +30,7 @@ from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import schedule_problems
-from fencepost.runner.management.api.status.measurements import leftover_work_forms
+from fencepost.runner.management.api.status.measurements import leftover_work_forms, task_helper_forms
 from fencepost.runner.management.api.status.metrics import (
     CONTENT_TYPE,
     certificate_series,
@@ -171,6 +171,7 @@ def _read_status(
     form = late_work.with_required_work(db, form, principal.namespaces)
     form = with_retrying(db, form, principal, wall_ms)
     form = replace(form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal)))
+    form = replace(form, task_helpers=list(task_helper_forms(db, principal, wall_ms)))
     failures = management.failures.get(db, wall_ms, mono_s)
     limited = {name: management.job_quotas.of(name) for name in management.bearers.scoped_namespaces("operator")}
     return with_conditions(db, form, principal, failures, limited, wall_ms=wall_ms)

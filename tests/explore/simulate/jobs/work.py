@@ -32,12 +32,14 @@ class Behaviour:
         on_stop: "continue", "return" or "raise"; None if it neither reads `run.cancelled` nor catches CancelledError.
         fails: "early" or "late" if it raises an error before or after its effect; a key of `ERRORS` for that error.
         hands_off: a tracked job that cannot be stopped does the work, as in a thread pool. The task only waits for it.
+        leaves_task: an `async def` returns at once, and an asyncio task that it has created does the work.
     """
 
     on_stop: str | None = None
     fails: str | None = None
     step_s: float = STEP_S
     hands_off: bool = False
+    leaves_task: bool = False
 
 
 TASKS = {
@@ -50,6 +52,7 @@ TASKS = {
     "hands off": Behaviour("raise", hands_off=True),
     "hands off a failure": Behaviour("raise", "early", hands_off=True),
     "hands off an overrun": Behaviour("raise", step_s=OVERRUN_S / STEPS, hands_off=True),
+    "leaves a task": Behaviour("return", leaves_task=True),
     "fails": Behaviour(fails="early"),
     "fails late": Behaviour(fails="late"),
     "fails permanently": Behaviour(fails="permanently"),
@@ -177,6 +180,12 @@ class Application:
                 execution.saw_stop = True
                 raise
             return
+        if behaviour.leaves_task:
+            asyncio.create_task(self._work_async(execution, behaviour))  # noqa: RUF006 - the worker keeps it
+        else:
+            await self._work_async(execution, behaviour)
+
+    async def _work_async(self, execution, behaviour):
         until_s = asyncio.get_running_loop().time() + STEPS * behaviour.step_s
         while (left_s := until_s - asyncio.get_running_loop().time()) > 0.001:
             try:

@@ -17,16 +17,17 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.status import failures
 from fencepost.runner.ids import job_name
+from fencepost.runner.management.api.status.measurements import task_helper_forms
 from fencepost.runner.management.api.status.metrics import load_series
 from fencepost.runner.management.api.status.pool_load import scan_pool_load
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
 from fencepost.worker.protocol import BACKGROUND, Accept, CommandTarget, Interruption, Quiet, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.history import Witnessed
-from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK, describe_wait
+from fencepost.worker.protocol.leftover_work import HELPERS, LEFTOVER_WORK, describe_wait
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
-from tests.support.monitored import PAGER, alerts, monitored, names, rule, serve, status
+from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
@@ -216,6 +217,25 @@ async def test_an_interrupted_notification_is_a_condition_and_is_not_sent_again(
 
     assert ("trigger", "demo/notification/mail") in alerts(await serve(worker, 400, work))
     assert [queries.run(one.log.db, each.binding.run_id).state.value for each in sent] == ["Quiesced"]
+
+
+@scenario
+async def test_status_names_a_helper_for_a_day_and_pages_nobody(one, worker):
+    await submit(one, 3)
+    evidence = iter(["returned 1", f"{HELPERS}thread old", f"returned 's3cret'; {HELPERS}thread beat, process 7; more"])
+    for n, each in enumerate(evidence):
+        claim = await worker.launched()
+        await worker.report(structs.replace(worker.finish(claim), evidence=each, ended_ms=one.clock.wall_ms() + n))
+        worker.drop(claim)
+    assert await serve(worker, 400) == []
+    (found,) = status(one).conditions
+    assert (found.name, found.severity, one.states()) == ("task_helper", "info", ["Succeeded"] * 3)
+    assert (found.cause.endswith(": thread beat, process 7."), "detached()" in found.next_step) == (True, True)
+    assert [(each.run_id, each.helpers) for each in status(one, Principal("vic", "viewer")).task_helpers] == [
+        (claim.binding.run_id, None)
+    ]
+    assert status(one, Principal("other", "operator", frozenset({"other"}))).task_helpers == []
+    assert list(task_helper_forms(one.log.db, OPERATOR, one.clock.wall_ms() + 24 * HOUR_MS)) == []
 
 
 @scenario

@@ -370,6 +370,17 @@ async def test_a_killed_subprocess_interrupts_the_task_unless_it_was_detached(fo
 
 
 @pytest.mark.parametrize(
+    ("how", "cause", "is_sent"),
+    [("quick", None, True), ("in thread", None, True), ("slow", "background", False), ("detached", None, False)],
+)
+async def test_a_cancelled_asyncio_task_interrupts_the_task_unless_it_was_detached(folder, how, cause, is_sent):
+    outcome = await run(folder, "mails", how=how)
+    assert (outcome.succeeded, outcome.result, outcome.stop_cause) == (cause is None, "succeeded", cause)
+    assert ("sent" in commands.output(folder).read_text()) == is_sent
+    assert ("asyncio task mails.<locals>.send" in outcome.evidence) == (cause is not None)
+
+
+@pytest.mark.parametrize(
     ("how", "age_s", "reason"),
     [
         *((how, 3, None) for how in ("run", "system", "asyncio", "poll")),

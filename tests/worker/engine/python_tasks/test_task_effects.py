@@ -23,17 +23,17 @@ TASKS = (
     "process_that_an_exit_handler_stops",
 )
 IN_PROCESS = """
-import asyncio, pathlib, sys, threading
+import asyncio, pathlib, sys
 import effects_app
+from fencepost.worker.engine.python_tasks import tasks
 from tests.support.tasks import outcome_of
+
+tasks.HELPER_AFTER_S = 0  # for the process that only an exit handler stops
 
 async def main():
     for name in sys.argv[1:]:
         outcome = await outcome_of(pathlib.Path(), getattr(effects_app, name))
         assert outcome.succeeded is not name.endswith("failure"), outcome
-    for each in threading.enumerate():  # a worker outlives the threads that a success leaves running
-        if each.name == "sender":
-            each.join()
 
 asyncio.run(main())
 """

@@ -191,7 +191,7 @@ async def test_only_a_failure_waits_for_a_helper_that_a_library_drives_through_a
             raise ValueError
 
     outcome = await outcome_of(tmp_path, work)
-    assert (outcome.succeeded, outcome.evidence) == (True, f"left running: process {started[0].pid}")
+    assert (outcome.succeeded, outcome.evidence) == (True, "")
     call, failure = await start(tmp_path, work)
     await until(lambda: started[1:])
     assert (await outcome_after_release(job, call, failure)).reason == "raised"
@@ -219,11 +219,6 @@ async def test_success_waits_for_executor_jobs_and_asyncio_subprocesses(tmp_path
         await handoff(job)
 
     assert (await outcome_after_release(job, *await start(tmp_path, work))).succeeded
-
-
-async def test_success_names_background_work_without_waiting(tmp_path, job):
-    outcome = await outcome_of(tmp_path, lambda _: threading.Thread(target=job.block, name="mailer").start())
-    assert (outcome.succeeded, outcome.evidence) == (True, "left running: thread mailer")
 
 
 @pytest.mark.parametrize("terminated", [False, True])

@@ -7,6 +7,7 @@ from tests.support.lazy_app import SHARED_THREADS, run_python, write_files
 SCRIPT = """
 import contextvars, jobs, fencepost.testing
 
+fencepost.testing.prepared_call._HELPER_AFTER_S = 0
 with fencepost.testing.Client() as client:
     for job in "ab":
         print(client.submit({task!r}, namespace="shop", id=job, retry={{"attempts": 1}}).wait().state)
