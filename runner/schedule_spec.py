@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple, replace
 
-from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
+from fencepost.models.common import DEFAULT_RETENTION_S, DEFAULT_WINDOW_S, EventType, Overlap, Source
 from fencepost.models.once import Once, Per
 from fencepost.models.params import Param
 from fencepost.models.shift import MAX_MOVE_DAYS, Shift
@@ -24,6 +24,8 @@ DEFAULT_DEADLINE_S: Final = 86_400
 
 LATENESS_MS: Final = 60_000
 """An occurrence up to this late always runs, regardless of the catch-up policy."""
+
+DEFAULT_WINDOW_MS: Final = DEFAULT_WINDOW_S * 1_000
 
 MAX_MOVE_MS: Final = (MAX_MOVE_DAYS + 2) * 86_400_000
 """No nominal time is this far from its moved time, whatever the clocks of its zone do in between."""
@@ -141,11 +143,14 @@ class CatchUp(Struct, frozen=True):
         policy: within the window, `latest` runs the newest unless a newer one is on time, `all` runs them oldest first,
             and `none` skips them.
         limit: with `all`, only this many of the newest run.
+        is_default: no window was written, so required work may start later than `window_s`; see
+            `ScheduleSpec.starts_until_next` and `excuses_waits`. It is never False, and is set from cluster version 13.
     """
 
-    window_s: Annotated[int, Meta(ge=1)] = 3_600
+    window_s: Annotated[int, Meta(ge=1)] = DEFAULT_WINDOW_S
     policy: Literal["latest", "all", "none"] = "latest"
     limit: Annotated[int, Meta(ge=1)] = 100
+    is_default: bool | UnsetType = UNSET
 
 
 class NamedDates(Struct, frozen=True):
@@ -282,6 +287,19 @@ class ScheduleSpec(Struct, frozen=True):
     def is_required_by_default(self) -> bool:
         """Whether it is required without declaring that."""
         return self.required is UNSET and self.required_by_default is True
+
+    @property
+    def excuses_waits(self) -> bool:
+        """Whether a wait behind Active runs does not use up its catch-up window; see `owner.excused_waits`."""
+        return self.catch_up.is_default is True and self.is_required
+
+    @property
+    def starts_until_next(self) -> bool:
+        """Whether an occurrence may start until the next one is due; see `planning.late_starts`."""
+        if not self.excuses_waits or self.idempotent is not True:
+            return False
+        parts = self.trigger.triggers if isinstance(self.trigger, AnyOf) else (self.trigger,)
+        return any(isinstance(part, Cron | Every) for part in parts)
 
     @property
     def full_name(self) -> FullName:
@@ -511,7 +529,8 @@ def at_times(trigger: TriggerSpec) -> tuple[int, ...]:
 def max_lateness_ms(spec: ScheduleSpec) -> int:
     """Return the maximum lateness, inclusive, of an occurrence's first launch.
 
-    This is the catch-up window or the webhook deadline, but at least `LATENESS_MS`.
+    This is the catch-up window or the webhook deadline, but at least `LATENESS_MS`. Required work can exceed it
+    under `CatchUp.is_default`.
     """
     window_s = spec.deadline_s if spec.is_delivery else spec.catch_up.window_s
     return max(window_s * 1000, LATENESS_MS)

@@ -6235,9 +6235,9 @@ components:
       additionalProperties: false
       properties:
         window_s:
-          description: maximum lateness at which an occurrence still runs, inclusive, 1 s to 30 d.
+          description: 'maximum lateness at which an occurrence still runs, inclusive, 1 s to 30 d. Default: an
+            hour, or longer for required work.'
           type: integer
-          default: 3600
         policy:
           description: '`latest` runs the newest misfire, unless a newer occurrence is on time; `all` runs every
             misfire, up to `limit`; `none` runs none.'
@@ -10822,7 +10822,7 @@ components:
           default: []
         catch_up:
           description: 'which missed occurrences run after an outage. Like `overlap` and `on_unknown`, it is not
-            valid for webhooks. Default: the latest, if it is at most an hour late.'
+            valid for webhooks. Default: the latest, if it is within the default window.'
           anyOf:
           - $ref: '#/components/schemas/CatchUpBody'
           - type: 'null'
@@ -11100,7 +11100,7 @@ components:
             type: string
         catch_up:
           description: 'which missed occurrences run after an outage. Like `overlap` and `on_unknown`, it is not
-            valid for webhooks. Default: the latest, if it is at most an hour late.'
+            valid for webhooks. Default: the latest, if it is within the default window.'
           anyOf:
           - $ref: '#/components/schemas/CatchUpBody'
           - type: 'null'
@@ -11315,6 +11315,14 @@ components:
         required_by_default:
           description: present if it is required without declaring that.
           type: boolean
+        default_window:
+          description: present if it sets no catch-up window, so that `catch_up.window_s` is only the default hour.
+            Under `hour_unless_queued`, a wait behind Active runs does not count. Under `next_occurrence`, a run
+            may also start until the next one is due.
+          enum:
+          - hour
+          - hour_unless_queued
+          - next_occurrence
     ScheduleName:
       description: Identifies a schedule or endpoint. Body of POST /v1/delete.
       type: object

@@ -76,8 +76,9 @@ def _show_definition(arguments: Namespace, shell: Shell, name: str, latest: Show
     except Forbidden as error:
         hint = "`fencepost schedules`, `next`, `why` and `runs` show a schedule without its target"
         raise Failure(f"{error}; {hint}") from error
-    is_undeclared = any("required" not in each for each in result.json.get("schedules", ()))
-    comment = _comment_on_default(shell, name) if is_undeclared and not arguments.json else ""
+    definitions, comment = result.json.get("schedules"), ""
+    if definitions and not arguments.json:
+        comment = _comment_on_defaults(shell, name, is_undeclared=any("required" not in each for each in definitions))
     use_utf8_stdout()
     try:  # decode strictly: a file that dropped unknown keys would reset them when applied
         shell.show(arguments, result, lambda _: comment + file_text(result.json))
@@ -88,13 +89,19 @@ def _show_definition(arguments: Namespace, shell: Shell, name: str, latest: Show
     return Exit.DONE
 
 
-def _comment_on_default(shell: Shell, name: str) -> str:
-    """Describe the default of `required` in a comment. As a key, it would no longer follow an edit of the trigger."""
+def _comment_on_defaults(shell: Shell, name: str, *, is_undeclared: bool) -> str:
+    """Describe the defaults that depend on other keys. As keys, they would no longer follow an edit of those."""
     try:
         schedules = shell.client.read(api.schedules(schedule=name)).value
     except Failure as error:
-        shell.warn(f"cannot read whether it is required: {error}")
+        shell.warn(f"cannot read its defaults: {error}")
         return ""
-    if any(each.required for each in schedules):
-        return "# required: yes, as its task declares\n"
-    return "".join(f"# required: {'yes' if each.required_by_default else 'no'}, by default\n" for each in schedules)
+    lines = []
+    for each in schedules:
+        if is_undeclared and each.required:
+            lines.append("# required: yes, as its task declares\n")
+        elif is_undeclared:
+            lines.append(f"# required: {'yes' if each.required_by_default else 'no'}, by default\n")
+        if each.latest_start:
+            lines.append(f"# catch_up.window: {each.latest_start}, by default\n")
+    return "".join(lines)

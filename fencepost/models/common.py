@@ -23,6 +23,8 @@ MAX_ATTESTED: Final = 1_000
 
 MAX_LISTED: Final = 100
 """The length at which the status response truncates a list."""
+DEFAULT_WINDOW_S: Final = 3_600
+"""The catch-up window of a schedule that sets none. Required work can start later."""
 DEFAULT_RETENTION_S: Final = 30 * 86_400
 ClusterEventType: TypeAlias = Literal["no_worker", "voter_away"]
 """Cluster-wide events that a notification rule can subscribe to."""

@@ -92,13 +92,14 @@ class CatchUpBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Policy for occurrences that are more than a minute late (misfires).
 
     Attributes:
-        window_s: maximum lateness at which an occurrence still runs, inclusive, 1 s to 30 d.
+        window_s: maximum lateness at which an occurrence still runs, inclusive, 1 s to 30 d. Default: an hour, or
+            longer for required work.
         policy: `latest` runs the newest misfire, unless a newer occurrence is on time; `all` runs every misfire, up to
             `limit`; `none` runs none.
         limit: how many of the newest misfires `all` runs, 1 to 1,000.
     """
 
-    window_s: int = 3_600
+    window_s: int | UnsetType = UNSET
     policy: CatchUpPolicy = "latest"
     limit: int = 100
 
@@ -119,7 +120,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         exclude: a list of up to 1,000 exclusions: dates, days of the week, times of day or `calendar:NAME`.
         jitter_ms: maximum start delay, up to 24 h.
         catch_up: which missed occurrences run after an outage. Like `overlap` and `on_unknown`, it is not valid for
-            webhooks. Default: the latest, if it is at most an hour late.
+            webhooks. Default: the latest, if it is within the default window.
         overlap: what happens to an occurrence if the previous run is unfinished. Default: `"skip"`.
         pool: the pool whose workers and concurrency limit the runs use. It is defined in this apply or an earlier one.
         on_unknown: how long an Unknown run blocks the schedule. Default: the policy `hold`, or `prove` for idempotent work.

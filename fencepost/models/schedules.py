@@ -1,6 +1,6 @@
 """Requests and responses for schedules and their occurrences."""
 
-from typing import Final, Literal
+from typing import Final, Literal, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType, field
 
@@ -20,6 +20,12 @@ StallKind = Literal["blocked", "behind"]
 
 NOT_SUCCEEDED: Final = "not_succeeded"
 """The reason of a dependant's skip, if its upstream has no success for that time."""
+DefaultWindow: TypeAlias = Literal["hour", "hour_unless_queued", "next_occurrence"]
+_LATEST_STARTS: Final[dict[DefaultWindow, str]] = {
+    "hour": "up to 1 h late",
+    "hour_unless_queued": "up to 1 h late, not counting a wait behind Active runs",
+    "next_occurrence": "until the next occurrence is due",
+}
 REPLAYABLE: Final = ("overlap", "queue_full", "missed_window", "superseded", "frozen")
 """Skip reasons that `--include-skipped` replays. The state machine uses these, so a change needs a cluster version."""
 MAY_HAVE_RUN_REASONS: Final = ("pruned", "restored", "earlier_definition")
@@ -225,6 +231,9 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         set: the name of its set, if it has one.
         source_name: the file or module that it belongs to, if it has no set.
         required_by_default: present if it is required without declaring that.
+        default_window: present if it sets no catch-up window, so that `catch_up.window_s` is only the default hour.
+            Under `hour_unless_queued`, a wait behind Active runs does not count. Under `next_occurrence`, a run may
+            also start until the next one is due.
     """
 
     # These settings are redeclared without their defaults, so that they are always sent.
@@ -269,6 +278,12 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     source_name: str | UnsetType = UNSET
     set: str | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
+    default_window: DefaultWindow | UnsetType = UNSET
+
+    @property
+    def latest_start(self) -> str | None:
+        """Describe the default catch-up window, if that applies."""
+        return _LATEST_STARTS[self.default_window] if self.default_window else None
 
 
 class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

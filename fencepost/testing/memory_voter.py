@@ -27,6 +27,7 @@ from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S
+from fencepost.runner.owner import excused_waits
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from fencepost.testing.virtual_loop import VirtualLoop, close_after, outside_event_loop
@@ -226,6 +227,8 @@ class MemoryVoter:
             if fire_ms is not None and fire_ms <= now_ms:  # the owner has postponed it
                 fire_ms = now_ms + round(TIMING.pulse_s * 1000)
             deadline_ms = next_deadline_ms(self._node.db, now_ms)
+            if deadline_ms is not None and self._machine.open_attempts(self._node.db):  # a run may wait behind them
+                deadline_ms = min(deadline_ms, now_ms + excused_waits.INTERVAL_MS)
         events_ms = (each for each in (fire_ms, deadline_ms) if each is not None and each < now_ms + _HORIZON_MS)
         return min(events_ms, default=None)
 

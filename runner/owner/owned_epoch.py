@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.tables.runs.set_aside import SetAside
 from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes, WorkScope
 from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey
 from fencepost.runner.owner.epoch_history import EpochHistory, RollbackReport
+from fencepost.runner.owner.excused_waits import WaitSweep
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
 from fencepost.runner.owner.pacing import Turnover
@@ -126,6 +127,7 @@ class OwnedEpoch:
     # Planning runs
     fire_times: NextFireTimes = field(init=False)
     next_job_ms: int | None = None
+    waits: WaitSweep = field(default_factory=WaitSweep)
 
     # Assigning runs to workers
     scan_cursors: Mapping[Kind, ScanCursor] = field(default_factory=dict)

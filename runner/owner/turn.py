@@ -16,7 +16,14 @@ from typing import Final
 from msgspec import Struct, structs
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, RecordRollback
+from fencepost.runner.checkpoint.ops.attempt_ops import (
+    AdmitOp,
+    ClaimOp,
+    CloseOp,
+    ExtendDeadlines,
+    FenceOp,
+    RecordRollback,
+)
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, RewindClock, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
 from fencepost.runner.checkpoint.records import AttemptState, Schedule
@@ -111,6 +118,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         successes=successes_among(entry.op for entry in entries),
         results=results_by_worker(entry.op for entry in entries),
         submitted=immediate_jobs_among(changes),
+        waits=owned.waits,
         set_aside=owned.set_aside,
         scopes=owned.scopes,
         contact_of=owned.workers.get,
@@ -412,6 +420,8 @@ def _deadline_ops(view: TurnView, owned: OwnedEpoch, context: TurnContext, timin
         if turned_away:  # unlike `lose_silent`, an endless timeout also covers webhooks
             yield from overdue(turned_away, timing=replace(timing, contact_s=inf))
     if not context.halted:
+        if view.extended_ms and context.has_disk_space:  # otherwise no run could start, whatever is ahead of it
+            yield ExtendDeadlines(view.extended_ms)
         # These precede planning, so a run that can no longer start makes no catch-up run an overlap.
         yield from (FenceOp(each.run_id, each.n, MISSED_WINDOW) for each in view.expired_claims)
         yield from (CloseOp(run_id) for run_id in view.closing)

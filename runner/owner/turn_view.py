@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_list
 from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey, find_deliverable
+from fencepost.runner.owner.excused_waits import Waits, WaitSweep
 from fencepost.runner.owner.local_times import with_offset
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
@@ -105,7 +106,7 @@ class TurnQuery(Struct, frozen=True):
         submitted: queued submissions of jobs that can be claimed in the same command.
         clocks_ms: the median clock, if it is behind `now_ms`. Runs that are due later are not claimed.
         survey: set if its next slice is due, which the read then counts.
-        set_aside: the work that cannot start, which the read updates. Likewise `scopes`.
+        set_aside: the work that cannot start, which the read updates. Likewise `scopes` and `waits`.
         contact_of: returns a worker's latest poll.
         permits: the runs of queued permit requests, unless no worker has reported a setting for `is_reported`.
     """
@@ -141,6 +142,7 @@ class TurnQuery(Struct, frozen=True):
     due_by_need: DueByNeed = lambda _: ()
     set_aside: SetAside = field(default_factory=SetAside)
     scopes: KnownScopes = field(default_factory=KnownScopes)
+    waits: WaitSweep = field(default_factory=WaitSweep)
     contact_of: Callable[[str], Contact | None] = lambda _: None
     permits: tuple[str, ...] = ()
     is_reported: IsReported = lambda *_: False
@@ -178,6 +180,7 @@ class TurnView(Struct, frozen=True):
         has_replaced: an occurrence that a manual run has replaced may need its skip.
         following: frees the stranded runs that the survey found, and makes schedules required as their tasks are.
         not_idempotent: the runs among `TurnQuery.permits` whose task some worker has reported as `idempotent=False`.
+        extended_ms: by run ID, the new start deadlines of runs whose wait does not count.
         capacities: enough of the available workers for this turn's claims.
         passing: the IDs of the `schedules` that pass a burst, because a worker is idle for them.
     """
@@ -208,6 +211,7 @@ class TurnView(Struct, frozen=True):
     expired_claims: Sequence[Attempt] = ()
     following: Sequence[FollowEdit | RequireByTask] = ()
     not_idempotent: frozenset[str] = frozenset()
+    extended_ms: dict[str, int] = field(default_factory=dict)
     passing: frozenset[str] = frozenset()
 
     @property
@@ -274,6 +278,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         submitted=submitted,
         following=following,
         not_idempotent=frozenset(run.run_id for run in runs_under(NOT_IDEMPOTENT, permitted, query.is_reported)),
+        extended_ms=_excuse_waits(db, query, memory, head),
         expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
     )
 
@@ -315,6 +320,15 @@ def _require_before_launch(
     if not schedule_ids or not Feature.REQUIRED_BY_TASK.is_in(query.cluster_version):
         return ()
     return newly_required(memory.schedules(db, sorted(schedule_ids)), Fleet((), is_reported=query.is_reported))
+
+
+def _excuse_waits(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, head: Head) -> dict[str, int]:
+    """Examine the next slice of the waiting runs if that is due, and return the value of `TurnView.extended_ms`."""
+    run_ids, waited_ms = query.waits.next_slice(db, query.now_ms)
+    if not run_ids or head.frozen:
+        return {}
+    waits = Waits(db, memory, query.connected, query.now_ms)
+    return {run_id: at_ms for run_id in run_ids if (at_ms := waits.extended_deadline_ms(run_id, waited_ms))}
 
 
 def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable[Attempt], epoch: int) -> list[Attempt]:

@@ -9,7 +9,7 @@ from itertools import islice
 from sys import intern
 from typing import Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.runner.calendar import (
@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
 from fencepost.runner.checkpoint.tables.schedules.planned import Need, need_of
+from fencepost.runner.planning.late_starts import catch_up_at, late_deadline_ms
 from fencepost.runner.planning.shift.moved_plans import next_due_ms, plan_moved
 from fencepost.runner.schedule_spec import AnyOf, Every, Missed, max_lateness_ms
 
@@ -242,8 +243,9 @@ def split_deferred(row: Schedule, op: Materialise, since_ms: int | None) -> tupl
         count = len(op.due) - 1  # the newest supersedes all others
     at_ms = op.due[count - 1]
     ranges = sum(each.last_ms < at_ms for each in op.missed)
+    first = replace(op, until_ms=at_ms, missed=op.missed[:ranges], due=op.due[:count], starts_ms=op.starts_ms[:count])
     return (
-        replace(op, until_ms=at_ms, missed=op.missed[:ranges], due=op.due[:count], starts_ms=op.starts_ms[:count]),
+        replace(first, last_deadline_ms=UNSET),
         replace(op, after_ms=at_ms, missed=op.missed[ranges:], due=op.due[count:], starts_ms=op.starts_ms[count:]),
     )
 
@@ -317,19 +319,20 @@ def _consecutive_plans(
             timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
             after_ms, until_ms = _next_stretch(row, watermark_ms, now_ms)
             step = _forced_plan(row, timing, after_ms, until_ms, skip_cutoffs) or plan(
-                timing, row.spec.catch_up, after_ms, until_ms, behind_ms
+                timing, catch_up_at(row, timing, until_ms), after_ms, until_ms, behind_ms
             )
             delayed = (
                 jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), step.due)
                 if row.spec.jitter_ms
                 else ()
             )
+            deadline_ms = late_deadline_ms(row, step.due[-1], step.due[-1]) if step.due else UNSET
         except BadExpression:
             return plans, True  # reported through its fire time; allow the edit that fixes it
         reaches_omission = _omitted_after(row, watermark_ms) != _omitted_after(row, step.until_ms)
         if step.missed or step.due or reaches_omission or watermark_ms < step.until_ms < now_ms:
             planned = (watermark_ms, step.until_ms, step.missed, step.due, step.caught_up, delayed)
-            op = Materialise(row.schedule_id, row.definition_revision, *planned)
+            op = Materialise(row.schedule_id, row.definition_revision, *planned, last_deadline_ms=deadline_ms)
             if row.spec.once and (missed_times := _times_inside(timing, step.missed)):
                 op = replace(op, missed_times=missed_times)
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,

@@ -11,7 +11,10 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         **_KILLED_PROCESSES,
         r"cli restore --freeze": "no option that has no effect",
     },
-    "observed": {**_KILLED_PROCESSES},
+    "observed": {
+        r"cli show \S+ --json -> \.schedules\[\]\.catch_up\.window_s": "an export keeps the default window",
+        **_KILLED_PROCESSES,
+    },
     "columns": {},
     "mcp": {**_KILLED_PROCESSES},
     "chart": {},

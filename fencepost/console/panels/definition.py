@@ -92,7 +92,8 @@ def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
     if schedule.overlap:
         yield "On overlap", _OVERLAP.get(schedule.overlap, schedule.overlap), False
     if late := schedule.catch_up:
-        window = "" if late.policy == "none" else f", up to {duration(late.window_s)} late"
+        latest_start = schedule.latest_start or f"up to {duration(late.window_s or 0)} late"
+        window = "" if late.policy == "none" else f", {latest_start}"
         yield "Catch-up", _LATE.get(late.policy, late.policy) + window, False
     yield "Attempts", str(schedule.attempts or "until the deadline"), False
     if schedule.exclude:

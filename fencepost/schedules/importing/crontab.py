@@ -22,7 +22,7 @@ Dialect = Literal["crontab", "supercronic", "anacrontab"]
 
 HEADER: Final = """\
 # An occurrence is skipped while the previous run is unfinished; set overlap = "allow" to match cron.
-# The latest missed occurrence still runs, by default up to an hour late; set catch_up.policy = "none" to match cron.
+# The latest missed occurrence still runs, within its catch-up window; set catch_up.policy = "none" to match cron.
 # cron starts jobs in the user's home directory. Commands with a visible relative path change to it first, but others
 # start in the worker's directory; set command.cwd = "/home/NAME" to change that.
 # Jobs without command.user run as the worker's user. Background processes are killed when the job exits.

@@ -4,10 +4,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import UNSET, UnsetType
+
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import InputError
-from fencepost.models.definitions import CatchUpBody, ScheduleBody
+from fencepost.models.common import DEFAULT_WINDOW_S
+from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.zones import canonical_name, zone
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL
@@ -132,6 +135,6 @@ class Rejected:
     reason: str
 
 
-def jitter_window_s(jitter_s: float) -> int:
-    """Return the default catch-up window plus the jitter, so that a delayed start does not count as missed."""
-    return CatchUpBody().window_s + round(jitter_s)
+def jitter_window_s(jitter_s: float) -> int | UnsetType:
+    """Return the default hour plus any jitter, so that a delayed start does not count as missed."""
+    return DEFAULT_WINDOW_S + round(jitter_s) if jitter_s else UNSET

@@ -157,6 +157,12 @@ class CloseOp(Struct, frozen=True, tag="close"):
     run_id: str
 
 
+class ExtendDeadlines(Struct, frozen=True, tag="extend_deadlines"):
+    """Give Pending runs later start deadlines, by run ID. A run that has expired or has no deadline is left alone."""
+
+    deadlines_ms: dict[str, int]
+
+
 class FollowEdit(Struct, frozen=True, tag="follow_edit"):
     """Give a Pending run that never started its schedule's current definition.
 

@@ -390,6 +390,7 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
         deferred: how many trailing items of `due` meet the overlap policy as if they were in a later plan.
         moved: set for a schedule that `is_shifted`, with an entry for each item of `due`. All other times are nominal.
         missed_times: the occurrences inside `missed`, so that `once` can settle each period of a range on its own.
+        last_deadline_ms: the start deadline of the last item of `due`, if it may start until the next occurrence.
     """
 
     schedule_id: str
@@ -403,6 +404,11 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
     deferred: int | UnsetType = UNSET
     moved: tuple[Moved, ...] | UnsetType = UNSET
     missed_times: tuple[int, ...] | UnsetType = UNSET
+    last_deadline_ms: int | UnsetType = UNSET
+
+    def deadline_ms(self, at_ms: int) -> int | None:
+        """Return the start deadline of an item of `due`, if it is not the usual one."""
+        return self.last_deadline_ms if self.last_deadline_ms and at_ms == self.due[-1] else None
 
 
 class RequireByTask(Struct, frozen=True, tag="require_by_task"):

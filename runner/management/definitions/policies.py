@@ -99,10 +99,12 @@ def checked_keep(keep: int | None) -> int | None:
 
 def checked_catch_up(body: CatchUpBody) -> CatchUp:
     """Convert a catch-up policy; raise InvalidDefinition if its window or limit is out of range."""
+    _require_in_range(("catch_up", "limit"), body.limit, MAX_WAITING)
+    if body.window_s is UNSET:
+        return CatchUp(policy=body.policy, limit=body.limit, is_default=True)
     if not 1 <= body.window_s <= MAX_WINDOW_S:
         message = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
         raise InvalidDefinition(("catch_up", "window_s"), message)
-    _require_in_range(("catch_up", "limit"), body.limit, MAX_WAITING)
     return CatchUp(body.window_s, body.policy, body.limit)
 
 

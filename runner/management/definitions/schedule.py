@@ -39,7 +39,7 @@ from fencepost.runner.management.definitions.triggers import (
     checked_trigger,
     referenced_calendars,
 )
-from fencepost.runner.schedule_spec import ScheduleSpec, calendar_ends, last_occurrence_ms
+from fencepost.runner.schedule_spec import CatchUp, ScheduleSpec, calendar_ends, last_occurrence_ms
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.login_sessions import login_session_warning
@@ -100,7 +100,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         dst_fold=body.dst_fold,
         exclude=body.exclude,
         calendars=referenced_calendars(body, calendars),
-        catch_up=checked_catch_up(body.catch_up or CatchUpBody()),
+        catch_up=CatchUp() if kind.is_delivery else checked_catch_up(body.catch_up or CatchUpBody()),
         jitter_ms=checked_jitter(body.jitter_ms),
         max_concurrent=None if kind.is_delivery else checked_max_concurrent(overlap, body.max_concurrent),
         queue_limit=checked_queue_limit(overlap, body.queue_limit),

@@ -237,6 +237,9 @@ def _read_summaries(group: SourceGroup, after: str) -> Sliced[list[Summary]]:
 def _match(request: ApplyRequest, op: Apply, state: State) -> Context | OpResult:
     """Match the definitions with the stored schedules, or return the refusal of a rename or a deletion."""
     commit = state.commit
+    if not commit.has(Feature.LATE_STARTS):  # an older voter would ignore the field, so the hour is stored
+        specs = (replace(spec, catch_up=replace(spec.catch_up, is_default=UNSET)) for spec in op.schedules)
+        op = replace(op, schedules=tuple(specs))
     if request.is_retry:
         rows = schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules))
         return Context(request, op, Deployment(rows), state)

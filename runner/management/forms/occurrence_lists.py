@@ -300,6 +300,8 @@ def _describe_catch_up_after_freeze(spec: ScheduleSpec) -> str:
     """Describe how a schedule will catch up after a freeze."""
     late_s = max_lateness_ms(spec) // 1_000
     late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
+    if spec.starts_until_next:
+        late = "until the next is due"
     is_dense = isinstance(spec.trigger, Every) and spec.trigger.interval_s * 1_000 < LATENESS_MS
     if spec.is_delivery:
         then = f"all are sent, {late}"

@@ -10,7 +10,15 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody, ScheduleSettings, TriggerBody
-from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, RunEndForm, ScheduleForm, ScheduleProblem
+from fencepost.models.schedules import (
+    BlockedForm,
+    CalendarSize,
+    DefaultWindow,
+    PlannedForm,
+    RunEndForm,
+    ScheduleForm,
+    ScheduleProblem,
+)
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.run_end import RunEnd
@@ -54,12 +62,13 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
     simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger_body(spec.trigger)
+    window_s = UNSET if spec.catch_up.is_default else spec.catch_up.window_s
     shared: dict[str, Any] = {name: getattr(spec, name) for name in _SHARED_FIELDS}
     shared |= {
         "required": spec.as_declared.required,
         TARGET_KINDS[kind_of(spec.target)].file_key: spec.target,
         "retry": retry_body(spec.retry),
-        "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),
+        "catch_up": CatchUpBody(window_s, spec.catch_up.policy, spec.catch_up.limit),
         "queue_limit": spec.queue_limit if spec.overlap == "queue_all" else None,
         "deadline_s": spec.deadline_s if spec.is_delivery else None,
     }
@@ -122,6 +131,7 @@ def schedule_form(
         params=spec.params,
         required=spec.required,
         required_by_default=spec.is_required_by_default or UNSET,
+        default_window=_default_window(spec),
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.endpoint or UNSET,
@@ -150,10 +160,19 @@ def schedule_form(
     )
 
 
+def _default_window(spec: ScheduleSpec) -> DefaultWindow | UnsetType:
+    if spec.starts_until_next:
+        return "next_occurrence"
+    if spec.excuses_waits:
+        return "hour_unless_queued"
+    return "hour" if spec.catch_up.is_default else UNSET
+
+
 @lru_cache(maxsize=1_024)
 def _form_template(shared_settings: tuple[Any, ...], *, is_webhook: bool) -> ScheduleForm:
     """Return a list entry with only the `_SETTINGS` filled in. The caller must replace all other fields."""
     target, shared = _ANY_WEBHOOK if is_webhook else _ANY_TASK, dict(zip(_SETTINGS, shared_settings, strict=True))
+    shared["catch_up"] = replace(shared["catch_up"], is_default=UNSET)  # a list always has `window_s`
     body = body_of(ScheduleSpec(namespace="", name="", schedule_id="", trigger=_ANY_TRIGGER, target=target, **shared))
     # msgspec omits a default only if it is the identical object, so equal values must not be passed.
     settings: dict[str, Any] = {

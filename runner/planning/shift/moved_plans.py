@@ -4,10 +4,13 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.runner.calendar import ForcedSkip, Timing, jittered_starts_ms
 from fencepost.runner.calendar.shifting import local_day
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Moved
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.planning.late_starts import late_deadline_ms, may_start
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.planning.shift.moves import Placed
 from fencepost.runner.schedule_spec import LATENESS_MS, Missed, MissedReason, max_lateness_ms
@@ -72,6 +75,7 @@ def plan_moved(
         caught_up=0 if row.spec.is_delivery else sum(each.due_ms < late_ms for each in runnable),
         starts_ms=jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), due),
         moved=tuple(Moved(each.due_ms, each.at_ms in queued_ms) for each in runnable),
+        last_deadline_ms=late_deadline_ms(row, runnable[-1].at_ms, runnable[-1].due_ms) if runnable else UNSET,
     )
     # Once `shift` is removed, the ordinary planner continues from here.
     is_complete = bool(row.spec.shift) and (following is None or following.due_ms > now_ms)
@@ -108,8 +112,7 @@ def _skip_reason(
     if row.spec.shadow:
         return "shadow"
     # A restore skips no webhook, and restarts its deadline.
-    is_too_late = now_ms - max(placed.due_ms, restored_ms) > max_lateness_ms(row.spec)
-    return "missed_window" if is_too_late else None
+    return None if may_start(row, placed.at_ms, max(placed.due_ms, restored_ms), now_ms) else "missed_window"
 
 
 def _within_policy(row: Schedule, timing: Timing, runnable: list[Placed], late_ms: int) -> list[Placed]:

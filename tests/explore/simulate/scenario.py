@@ -27,6 +27,8 @@ from tests.explore.simulate.chains.plans import draw_chains
 from tests.explore.simulate.chains.scenario import ChainScenario
 from tests.explore.simulate.dates.plans import draw_dates
 from tests.explore.simulate.dates.scenario import DateScenario
+from tests.explore.simulate.delays.plans import draw_delays
+from tests.explore.simulate.delays.scenario import DelayScenario
 from tests.explore.simulate.edits.plans import draw_edits
 from tests.explore.simulate.edits.scenario import EditScenario
 from tests.explore.simulate.healing import Healing
@@ -62,6 +64,7 @@ DRAW = {
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
     "chains": lambda seed: with_cache_size(draw_chains(seed)),
     "retimings": lambda seed: with_cache_size(draw_retimings(seed)),
+    "delays": lambda seed: with_cache_size(draw_delays(seed)),
     "dates": lambda seed: with_cache_size(draw_dates(seed)),
     "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "careless": lambda seed: with_cache_size(draw_careless(seed)),
@@ -81,6 +84,7 @@ _SCENARIOS = {
     "edits": EditScenario,
     "chains": ChainScenario,
     "retimings": RetimingScenario,
+    "delays": DelayScenario,
     "dates": DateScenario,
     "alerts": AlertScenario,
     "careless": CarelessScenario,

@@ -15,6 +15,7 @@ from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
 from tests.explore.simulate.careless.bank import Bank
 from tests.explore.simulate.chains.oracle import Oracle as ChainOracle
 from tests.explore.simulate.dates.oracle import Oracle as DateOracle
+from tests.explore.simulate.delays.oracle import Oracle as DelayOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
@@ -40,6 +41,7 @@ PLANTED_IN = {
     "edits": EditOracle,
     "chains": ChainOracle,
     "retimings": RetimingOracle,
+    "delays": DelayOracle,
     "dates": DateOracle,
     "careless": Bank,
     "paydays": PaydayBank,

@@ -21,6 +21,7 @@ SEEDS = {
     "edits": 40,
     "chains": 40,
     "retimings": 40,
+    "delays": 40,
     "dates": 120,
     "careless": 120,
     "paydays": 120,

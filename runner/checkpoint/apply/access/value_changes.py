@@ -162,6 +162,8 @@ def _settings(spec: ScheduleSpec, name: str) -> dict[str, object]:
             return _flatten({TARGET_KINDS[kind_of(value)].file_key: value})
         case "calendars":
             return _flatten({"calendar": {each.name: each.dates for each in value}})
+        case "catch_up" if value.is_default:
+            return _flatten({"policy": value.policy, "limit": value.limit}, "catch_up.")
         case "start_ms" | "end_ms":
             return _flatten({name.removesuffix("_ms"): None if value is None else format_timestamp(value)})
         case _:

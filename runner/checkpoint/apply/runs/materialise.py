@@ -156,7 +156,7 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
             else:
                 decision = planning.slot.place_next(caught_up=each.caught_up)
             if decision.skipped is None:
-                created.append(_create_run(commit, planning, each, decision))
+                created.append(_create_run(commit, planning, each, decision, op.deadline_ms(each.at_ms)))
             else:
                 _collect_blocked(commit, planning, each.at_ms, decision.skipped)
                 skipped[decision.skipped] = skipped.get(decision.skipped, 0) + 1
@@ -342,7 +342,7 @@ def _is_valid_range(missed: Missed) -> bool:
     return missed.count == 1 if width_ms == 0 else 1 < missed.count <= width_ms + 1
 
 
-def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Placement) -> str:
+def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Placement, deadline_ms: int | None) -> str:
     """Insert a pending run and return its id; count it in `planning` and end the current skip range.
 
     Skips collected in `planning.blocked` are written first.
@@ -363,6 +363,7 @@ def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Plac
         # Only webhook deliveries are created for times before a restore.
         counts_from_ms=max(due_ms, commit.head.restored_ms or due_ms),
         moved_ms=moved_ms,
+        deadline_ms=deadline_ms,
     )
     run = planned_run(commit, planning.schedule, due.at_ms, placement)
     insert_run(commit, run, Cause(commit.voter, "materialise"))

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.states.repeats import RepeatPolicy
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, manual_occurrence, notification_occurrence, run_id
-from fencepost.runner.schedule_spec import max_lateness_ms
+from fencepost.runner.schedule_spec import ScheduleSpec, max_lateness_ms
 from fencepost.worker.protocol.kinds import required_capability
 
 _DEFINITION: Final = (
@@ -37,6 +37,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
         counts_from_ms: when its window and deadline start; None for its scheduled time.
         backlog: its part in a backfill; such a run never expires, unless it is a webhook delivery.
         moved_ms: its `Run.moved_ms`.
+        deadline_ms: its start deadline, if that is later than the end of its window.
     """
 
     skipped: str | None
@@ -48,6 +49,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
     counts_from_ms: int | None = None
     backlog: Backlog | None = None
     moved_ms: int | None = None
+    deadline_ms: int | None = None
 
 
 def planned_run(commit: Commit, schedule: Schedule, at_ms: int, placement: NewRunPlacement) -> Run:
@@ -103,6 +105,14 @@ def repeat_policy(run: Run) -> RepeatPolicy:
     return RepeatPolicy(idempotent=run.idempotent, retried_codes=retried_exit_codes(run))
 
 
+def _start_deadline_ms(spec: ScheduleSpec, at_ms: int, placement: NewRunPlacement) -> int:
+    """Return the first millisecond that is too late. A run in a backlog has no deadline, unless it is a webhook."""
+    if placement.backlog is not None and not spec.is_delivery:
+        return MAX_TIMESTAMP_MS
+    from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
+    return max(from_ms + max_lateness_ms(spec) + 1, min(placement.deadline_ms or 0, MAX_TIMESTAMP_MS))
+
+
 def _build_run(
     commit: Commit,
     schedule: Schedule,
@@ -113,17 +123,10 @@ def _build_run(
     scheduled_for_ms: int | None = None,
     trigger_id: str | None = None,
 ) -> Run:
-    """Build a Pending or Skipped run with the schedule's current settings, without storing it.
-
-    Its start deadline counts from `placement.counts_from_ms`, or else `at_ms`. A run that is backfilled, or delayed
-    by a backfill, has no deadline unless it is a webhook.
-    """
+    """Build a Pending or Skipped run with the schedule's current settings, without storing it."""
     spec, retry = schedule.spec, schedule.spec.retry
     skipped = placement.skipped is not None
-    from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
-    start_deadline_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
-    if placement.backlog is not None and not spec.is_delivery:
-        start_deadline_ms = MAX_TIMESTAMP_MS
+    start_deadline_ms = _start_deadline_ms(spec, at_ms, placement)
     stamp = new_stamp(commit, schedule, at_ms, is_manual=scheduled_for_ms is None)
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.lateness import makes_next_wait
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs import slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -115,11 +116,14 @@ class SlotState:
         return Placement(holds_slot=found_free, backlog="delayed")
 
 
-def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bool = False) -> SlotState:
+def slot_state_of(
+    commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bool = False, is_manual: bool = False
+) -> SlotState:
     """Return the overlap policy, limits and run counts with which new runs from `at_ms` on are placed.
 
     Args:
         delayed: the batch follows a run of another schedule that a backfill delayed.
+        is_manual: the run is triggered, so it has no claim to wait behind a late run.
     """
     spec, slot_run_id = schedule.spec, schedule.slot_run_id
     if spec.is_delivery:
@@ -128,6 +132,8 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     taken = slot_run_id is not None
     held = spec.overlap != ALLOW and (taken or queue.concurrent > 0)
     queue_limit = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
+    if spec.overlap == "skip" and not is_manual and _has_late_holder(commit, schedule):
+        queue_limit = 1
     # A Pending slot holder counts as queued only while concurrent runs block it.
     is_next = slot_run_id is not None and not queue.concurrent and _is_pending(commit, slot_run_id)
     slot = SlotState(
@@ -164,6 +170,13 @@ def _has_uncertain_holder(commit: Commit, schedule: Schedule) -> bool:
         return False
     holder = commit.cache.run(schedule.slot_run_id)
     return holder is not None and holder.state in _UNCERTAIN
+
+
+def _has_late_holder(commit: Commit, schedule: Schedule) -> bool:
+    if schedule.slot_run_id is None or not schedule.spec.excuses_waits:
+        return False
+    holder = commit.cache.run(schedule.slot_run_id)
+    return holder is not None and makes_next_wait(schedule.spec, holder, commit.cache.attempts(holder.run_id))
 
 
 def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:

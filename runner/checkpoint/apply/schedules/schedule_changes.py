@@ -334,7 +334,7 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
 
 def _place_manual_run(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
     """Apply the overlap policy to a manual run, which may cancel earlier runs; return its placement and those runs."""
-    slot, affected = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
+    slot, affected = slot_state_of(commit, schedule, commit.now_ms, is_manual=True), dict[str, list[str]]()
     if slot.cancels_previous:
         displaced = cancel_previous(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
         slot, affected = slot.after_displacing(displaced), displaced.detail

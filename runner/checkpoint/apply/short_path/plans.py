@@ -29,7 +29,13 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
         return None
     at_ms, overlapping, concurrent = op.due[0], op.due[1:], schedule.spec.overlap == ALLOW
     start_ms = op.starts_ms[0] if op.starts_ms else None
-    placement = NewRunPlacement(skipped=None, holds_slot=not concurrent, concurrent=concurrent, start_ms=start_ms)
+    placement = NewRunPlacement(
+        skipped=None,
+        holds_slot=not concurrent,
+        concurrent=concurrent,
+        start_ms=start_ms,
+        deadline_ms=op.deadline_ms(at_ms),
+    )
     run = planned_run(commit, schedule, at_ms, placement)
     if (stamp := stamp_of(run)) is not None and has_records(commit, run.namespace, stamp):
         return None  # another run may hold its period of `once`

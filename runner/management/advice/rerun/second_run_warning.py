@@ -31,8 +31,9 @@ from fencepost.runner.management.advice.rerun.manual_period import LocalTime, Ma
 from fencepost.runner.management.advice.rerun.repeat_evidence import MAX_DEPENDANTS, is_harmful_to_repeat
 from fencepost.runner.management.advice.rerun.waiting_occurrences import find_waiting, resolve_waiting_command
 from fencepost.runner.management.forms import due_times
+from fencepost.runner.planning.late_starts import catch_up_at, may_start
 from fencepost.runner.planning.shift import moves
-from fencepost.runner.schedule_spec import max_lateness_ms
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, max_lateness_ms
 
 OTHER_PARAMS: Final = "this run has other parameters, so check whether it is the same work"
 MAX_ENABLE_WARNINGS: Final = 10
@@ -248,14 +249,17 @@ def _coming_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other
 
 def _coming_times_ms(root: Schedule, timing: Timing, now_ms: int) -> Iterator[int]:
     """Yield the scheduled times that a catch-up would run, those that wait for their shifted times, and the next."""
-    after_ms = now_ms - max_lateness_ms(root.spec) - 1
+    catch_up = catch_up_at(root, timing, now_ms)
+    after_ms = now_ms - max(max_lateness_ms(root.spec), catch_up.window_s * 1_000) - 1
     if root.is_shifted:
+        after_ms -= MAX_MOVE_MS if root.spec.starts_until_next else 0  # that window is for the nominal times
         for each in due_times.without_skips(moves.upcoming(root, after_ms)):
-            yield each.at_ms
+            if may_start(root, each.at_ms, each.due_ms, now_ms):
+                yield each.at_ms
             if min(each.at_ms, each.due_ms) > now_ms:
                 return
         return
-    yield from plan(timing, root.spec.catch_up, max(root.watermark_ms, after_ms), now_ms).due
+    yield from plan(timing, catch_up, max(root.watermark_ms, after_ms), now_ms).due
     if (following := next_run(timing, max(root.watermark_ms, now_ms))) is not None:
         yield following.at_ms
 

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.apply.recovery.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.runs.overlap import concurrency_limit
 from fencepost.runner.checkpoint.limits import MAX_CHAIN
 from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.states.lateness import makes_next_wait
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs import slot_queue
 from fencepost.runner.management.advice.ports import DiagnoseTarget
@@ -99,5 +100,6 @@ def describe_slot_holder(db: sqlite3.Connection, row: Schedule) -> str | None:
     if holder is None:
         return None
     policy_applies = holder.backlog is None or holder.state in {RunState.UNKNOWN, RunState.CANCELLING}
+    policy_applies = policy_applies and not makes_next_wait(row.spec, holder, queries.attempts(db, holder.run_id))
     blocker = describe_blocker(holder, leftovers_of_run(db, holder, with_evidence=False))
     return f"skipped if {blocker}" if row.spec.overlap == "skip" and policy_applies else str(blocker)

@@ -24,6 +24,7 @@ from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
+from fencepost.runner.planning.late_starts import may_start
 from fencepost.runner.planning.shift.moves import Placed, place
 from fencepost.runner.planning.shift.pauses import is_paused, unexcused
 from fencepost.runner.planning.shift.replanning import replan
@@ -53,7 +54,7 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
         moved = {*moves.overdue, *_moved_in_pause(context, row, spec, replanned)}
         for at_ms in sorted(moved.difference(before.overdue, skipped)):
             placed = place(timing, moves, Occurrence(at_ms))
-            found.append((_code_of_overdue(context, spec, moves, placed), at_ms, placed.due_ms))
+            found.append((_code_of_overdue(context, spec, replanned, placed), at_ms, placed.due_ms))
         for at_ms, reason in skipped.items():
             found.append((_code_of_skipped(context, spec, reason), at_ms, moved_ms(timing, at_ms) or at_ms))
         found += _find_unmoved(context, spec, timing, moves)
@@ -98,10 +99,8 @@ def _moved_in_pause(context: Context, row: Schedule | None, spec: ScheduleSpec, 
     """Return the occurrences that an edit moves into a pause or out of it, if that ends at its `until`, or else now."""
     if row is None or not is_paused(row):
         return set()
-    commit = context.commit
-    start = planning_start(spec, row, commit.head, commit.version)._replace(watermark_ms=replanned.watermark_ms)
-    edited = replace(row, spec=spec, moves=msgspec.json.encode(replanned.moves).decode(), **start._asdict())
-    end_ms = commit.now_ms if row.resume_ms is None else row.resume_ms - 1
+    edited = _edited_row(context, row, spec, replanned)
+    end_ms = context.commit.now_ms if row.resume_ms is None else row.resume_ms - 1
     before_ms, after_ms = ({each.at_ms for each in unexcused(version, end_ms)} for version in (row, edited))
     # Someone may have counted on the pause to stop these.
     postponed_ms = {
@@ -110,10 +109,16 @@ def _moved_in_pause(context: Context, row: Schedule | None, spec: ScheduleSpec, 
     return (after_ms - before_ms) | postponed_ms
 
 
-def _code_of_overdue(context: Context, spec: ScheduleSpec, moves: Moves, placed: Placed) -> Code:
+def _edited_row(context: Context, row: Schedule, spec: ScheduleSpec, replanned: Replanned) -> Schedule:
+    commit = context.commit
+    start = planning_start(spec, row, commit.head, commit.version)._replace(watermark_ms=replanned.watermark_ms)
+    return replace(row, spec=spec, moves=msgspec.json.encode(replanned.moves).decode(), **start._asdict())
+
+
+def _code_of_overdue(context: Context, spec: ScheduleSpec, replanned: Replanned, placed: Placed) -> Code:
     """Return what becomes of an occurrence that was still to come, and is due at once or in a pause."""
     restored_ms = context.commit.head.restored_ms or 0
-    if not spec.is_delivery and (placed.at_ms <= moves.lost_until_ms or placed.due_ms <= restored_ms):
+    if not spec.is_delivery and (placed.at_ms <= replanned.moves.lost_until_ms or placed.due_ms <= restored_ms):
         return Code.SHIFTED_INTO_LOST_HISTORY
     if placed.skipped is not None:
         return Code.SHIFT_STRANDED if placed.skipped == SHIFT_REMOVED else Code.SHIFTED_TOO_FAR
@@ -123,6 +128,9 @@ def _code_of_overdue(context: Context, spec: ScheduleSpec, moves: Moves, placed:
     catches_up = spec.is_delivery or spec.catch_up.policy != "none"
     allowed_ms = max_lateness_ms(spec) if catches_up else LATENESS_MS
     is_in_time = context.commit.now_ms - placed.due_ms <= allowed_ms
+    if catches_up and row is not None:
+        edited = _edited_row(context, row, spec, replanned)
+        is_in_time = may_start(edited, placed.at_ms, placed.due_ms, context.commit.now_ms)
     return Code.SHIFTED_TO_CATCH_UP if is_in_time else Code.SHIFTED_AND_MISSED
 
 

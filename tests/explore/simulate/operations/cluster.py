@@ -148,7 +148,7 @@ class Worker:
         outcomes: by schedule, how its next run ends if not in success: "failed", or "lost" for Unknown.
     """
 
-    poll_s = TIMING.poll_s
+    poll_s, reconnect_s = TIMING.poll_s, 0.02
 
     def __init__(self, cluster, oracle, note):
         self._cluster, self._oracle, self._note = cluster, oracle, note
@@ -161,7 +161,7 @@ class Worker:
             while True:
                 reply = await self._cluster.admission.poll(client.principal, client.message(self.poll_s))
                 if not isinstance(reply, PollReply):
-                    await asyncio.sleep(0.02)
+                    await asyncio.sleep(self.reconnect_s)
                     continue
                 client.epoch = reply.epoch
                 for claim in reply.claims:

@@ -60,7 +60,7 @@ async def test_omitted_fields_get_the_contract_defaults() -> None:
     (op,) = voter.owner.ops
     assert isinstance(op, Apply)
     plain, named, single = op.schedules
-    assert (plain.catch_up, plain.max_runs, plain.jitter_ms, plain.exclude) == (CatchUp(), None, 0, ())
+    assert (plain.catch_up, plain.max_runs, plain.jitter_ms, plain.exclude) == (CatchUp(is_default=True), None, 0, ())
     assert (plain.overlap, plain.max_concurrent, plain.queue_limit) == ("skip", None, 100)
     assert (named.trigger, named.max_concurrent) == (At((NOW_MS + 31 * DAY_MS,)), 10)
     assert single.trigger == Every(5)

@@ -1,0 +1,118 @@
+"""Keeps a wait for other work from using up the default catch-up window of required work.
+
+Each minute, the owner examines the runs that would expire within the hour, and gives that minute back to those whose
+wait `_is_excused`. Time in which no owner looks, as in an outage or on a suspended host, always counts.
+"""
+
+import sqlite3
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Final
+
+from fencepost.runner.calendar import BadExpression
+from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states import lateness
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.runs.open_attempts import all_attempts
+from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, NOT_DELIVERY
+from fencepost.runner.planning.late_starts import following_due_ms
+from fencepost.runner.ports import CheckpointCache
+from fencepost.runner.schedule_spec import DEFAULT_WINDOW_MS
+from fencepost.runner.workers.contact import Contact
+from fencepost.runner.workers.fleet import Fleet
+from fencepost.worker.protocol import Target
+
+INTERVAL_MS: Final = 60_000
+SLICE_RUNS: Final = 200
+
+# Latest first, so that a sweep does not meet a run again under its new deadline.
+_EXPIRING: Final = f"""
+    SELECT closing_ms, run_id, {NOT_DELIVERY} AND NOT {JOB_RUN} FROM runs INDEXED BY runs_closing
+    WHERE state = 'Pending' AND closing_ms IS NOT NULL AND closing_ms > ? AND (closing_ms, run_id) < (?, ?)
+    ORDER BY closing_ms DESC, run_id DESC LIMIT {SLICE_RUNS}"""  # noqa: S608 -- constants of this package
+
+
+class Waits:
+    """Judges the waits of Pending runs at one moment."""
+
+    def __init__(
+        self, db: sqlite3.Connection, memory: CheckpointCache, connected: Collection[Contact], now_ms: int
+    ) -> None:
+        self._db, self._memory, self._now_ms = db, memory, now_ms
+        self._fleet = Fleet(connected, queries.drained_workers(db))
+        self._pools = memory.pools(db)
+        attempts = all_attempts(memory.open_attempts(db))
+        active = [each for each in attempts if each.state is not AttemptState.CANCELLING]
+        self._busy_pools = {each.authority for each in active}
+        busy_names = {each.worker for each in active}
+        self._busy_workers = [each for each in connected if each.worker in busy_names]
+
+    def extended_deadline_ms(self, run_id: str, waited_ms: int) -> int | None:
+        """Return a run's start deadline with a wait given back; None if it stays."""
+        run = self._memory.run(self._db, run_id)
+        assert run is not None, "it was listed a moment ago"
+        (schedule,) = self._memory.schedules(self._db, (run.schedule_id,))
+        if not schedule.spec.excuses_waits or schedule.is_held:
+            return None
+        target = queries.verified_target(self._db, run.schedule_id, run.digest)
+        if target is None or not self._is_excused(run, schedule, target):
+            return None
+        deadline_ms = min(
+            run.start_deadline_ms + waited_ms,
+            self._now_ms + DEFAULT_WINDOW_MS + 1,  # it may have been created since the last sweep
+            self._limit_ms(run, schedule, target),
+        )
+        return deadline_ms if deadline_ms > run.start_deadline_ms else None
+
+    def _is_excused(self, run: Run, schedule: Schedule, target: Target) -> bool:
+        """Return whether a run waits only for something that ends without a person."""
+        problem = self._fleet.diagnose(target, run.pool, run.namespace)
+        if run.not_before_ms > self._now_ms or (problem is not None and problem.waits):
+            return False
+        holder_id = None if run.concurrent else schedule.slot_run_id
+        first = run if holder_id is None else self._memory.run(self._db, holder_id) or run
+        if first.state is not RunState.PENDING:
+            return first.state is RunState.ACTIVE
+        return first.not_before_ms <= self._now_ms and self._is_behind_active_runs(first)
+
+    def _is_behind_active_runs(self, run: Run) -> bool:
+        """Return whether Active runs have slots that a ready run needs. Unknown ones may keep theirs for ever."""
+        pool = self._pools.get(run.pool)
+        if pool is None or pool.held >= pool.limit:
+            return pool is not None and pool.limit > 0 and run.pool in self._busy_pools
+        return any(
+            each.serves_scope(run.pool, run.namespace) and each.supports(run.kind, run.needs)
+            for each in self._busy_workers
+        )
+
+    def _limit_ms(self, run: Run, schedule: Schedule, target: Target) -> int:
+        """Return when a run is late, or the next occurrence is due if that is sooner."""
+        due_ms = run.triggered_ms or run.scheduled_for_ms or run.created_ms
+        late_ms = due_ms + lateness.allowed_ms(schedule.spec, target)
+        try:
+            next_ms = following_due_ms(coverage.root_of(self._db, schedule), run.scheduled_for_ms or due_ms, due_ms)
+        except BadExpression:
+            return run.start_deadline_ms  # reported through its fire time
+        return min(late_ms, next_ms or late_ms)
+
+
+@dataclass(slots=True, eq=False)
+class WaitSweep:
+    """Paces the examination of waiting runs: one slice per turn, and one sweep per `INTERVAL_MS`."""
+
+    _began_ms: int | None = None
+    _waited_ms: int = 0
+    _before: tuple[int, str] | None = None
+
+    def next_slice(self, db: sqlite3.Connection, now_ms: int) -> tuple[list[str], int]:
+        """Return the IDs of the runs to examine now, and the time since the previous sweep."""
+        if self._before is None:
+            self._began_ms = self._began_ms or now_ms
+            if now_ms < self._began_ms + INTERVAL_MS:
+                return [], 0
+            self._began_ms, self._waited_ms = now_ms, min(now_ms - self._began_ms, 2 * INTERVAL_MS)
+            self._before = (now_ms + DEFAULT_WINDOW_MS + 1, "")
+        rows = db.execute(_EXPIRING, (now_ms, *self._before)).fetchall()
+        self._before = rows[-1][:2] if len(rows) == SLICE_RUNS else None
+        return [run_id for _, run_id, has_window in rows if has_window], self._waited_ms
