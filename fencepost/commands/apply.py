@@ -31,6 +31,7 @@ from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
 lazy from fencepost.client.application.declared_schedules import declared_entries
 lazy from fencepost.process.code_checks import call_warnings
+lazy from fencepost.schedules.django_zone import describe_zoneless, find_zoneless
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 
@@ -105,6 +106,8 @@ def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Ex
     """Send the definitions with their source. The cluster prunes in the same change."""
     options = _source_options(arguments, shell) | {"strict": arguments.strict}
     preview = api.preview_apply(body, force=arguments.force).with_query(**options)
+    if zoneless := find_zoneless(_decode_definitions(body), arguments.file) if arguments.tasks else None:
+        _refuse_new(zoneless, shell.client.read(preview, key).value)
     if arguments.dry_run:
         client = replace(shell.client, allow_stale=False) if arguments.prune else shell.client
         return _print_preview(client.read(preview, key), body, shell)
@@ -117,6 +120,12 @@ def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Ex
         change = change.with_query(max_deletions=len(deletes))
     _submit(change, key, arguments.because, shell)
     return Exit.DONE
+
+
+def _refuse_new(zoneless: Sequence[str], preview: PreviewForm) -> None:
+    """Raise InputError if the apply would create one of these schedules. Stored ones keep their times."""
+    if created := sorted(set(zoneless).intersection(preview.creates)):
+        raise InputError(describe_zoneless(created))
 
 
 def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell) -> None:

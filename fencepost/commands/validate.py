@@ -18,6 +18,7 @@ from fencepost.worker.task import registered
 lazy from fencepost.process.code_checks import check_decorators, code_warnings
 lazy from fencepost.process.definitions import compare_second_import, load_definitions
 lazy from fencepost.process.source_notes import source_notes
+lazy from fencepost.schedules.django_zone import zone_notes
 lazy from fencepost.schedules.json_schema import schedule_file_schema
 lazy from fencepost.schedules.validation import NextOccurrence, Report, validate
 
@@ -78,7 +79,7 @@ def validate_files(arguments: Namespace) -> Exit:
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
-    for note in (*notes_on_sources(body, arguments.tasks), *definition_notes):
+    for note in (*notes_on_sources(body, arguments.tasks), *zone_notes(body, files), *definition_notes):
         warn(f"note: {note}")
     return Exit.DONE
 

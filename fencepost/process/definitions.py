@@ -17,6 +17,7 @@ from fencepost.process.dev.loading_process import Loaded, ask_new_process
 from fencepost.process.dev.source_files import imported_folders
 from fencepost.process.source_notes import source_notes
 from fencepost.process.task_modules import discover_tasks
+from fencepost.schedules.django_zone import zone_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.errors import Unfit
@@ -87,9 +88,10 @@ def _main() -> None:
                 with suppress(InputError):
                     loaded.tables = [table for _, _, table in declared_entries()]
             else:
-                loaded.body = load_definitions([*map(Path, files)], modules, allow_empty=allow_empty)
+                paths = [*map(Path, files)]
+                loaded.body = load_definitions(paths, modules, allow_empty=allow_empty)
                 loaded.declared = len(declared_entries())
-                loaded.notes = source_notes(loaded.body, has_modules=True)
+                loaded.notes = source_notes(loaded.body, has_modules=True) + zone_notes(loaded.body, paths)
         except InputError as error:
             loaded.errors = [*error.lines]
         loaded.folders = imported_folders()

@@ -192,7 +192,11 @@ def test_four_steps_reach_production_and_staging_stays_apart(app):
 def test_a_django_project_takes_the_same_steps(app):
     app.write({"shop/tasks.py": (app.folder / "jobs.py").read_text()})
     app.write(
-        {"manage.py": MANAGE, "shop/__init__.py": "", "settings.py": 'INSTALLED_APPS = ["shop", "fencepost.django"]'}
+        {
+            "manage.py": MANAGE,
+            "shop/__init__.py": "",
+            "settings.py": 'INSTALLED_APPS = ["shop", "fencepost.django"]\nTIME_ZONE = "UTC"',
+        }
     )
     secrets, namespace = app.issue("django"), {"SHOP_NAMESPACE": "django"}
     app.start_worker(RUN_DJANGO_WORKER, **namespace, **{WORKER: secrets[WORKER]})

@@ -36,6 +36,7 @@ execute_from_command_line(sys.argv)
 """
 SETTINGS = """
 SECRET_KEY = "test"
+TIME_ZONE = "UTC"
 INSTALLED_APPS = ["django.contrib.sessions", "shop"]
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}

@@ -88,7 +88,8 @@ handlers = [each.get_default("do") for command in parser().commands for each in 
 
 def test_no_command_on_a_voters_standard_input_loads_a_module():
     # There, `top` and `apply --tasks` are refused before they reach these.
-    shell_only = ["watch", "declared_entries", "load_definitions", "source_notes"]
+    shell_only = ["watch", "call_warnings", "declared_entries", "load_definitions", "source_notes"]
+    shell_only += ["describe_zoneless", "find_zoneless"]
     assert late_modules_after(VOTER_WITH_INPUT, f"handlers, ignoring={shell_only}") == []
     assert "fencepost.cli.live" in late_modules_after(VOTER_WITH_INPUT, "handlers")
 

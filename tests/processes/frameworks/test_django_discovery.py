@@ -15,7 +15,7 @@ from tests.support.processes import ENVIRON, HANG_S, ROOT, running_cluster, wait
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
 PROJECT = {
-    "settings.py": 'SECRET_KEY = "test"\nINSTALLED_APPS = ["shop", "fencepost.django"]\nROOT_URLCONF = "urls"\n',
+    "settings.py": 'SECRET_KEY, TIME_ZONE = "test", "UTC"\nINSTALLED_APPS = ["shop", "fencepost.django"]\nROOT_URLCONF = "urls"\n',
     "urls.py": "import shop.views\nurlpatterns = []\n",
     "shop/__init__.py": "",
     "shop/views.py": "LIMIT = 3\nfrom shop.tasks import purge\n",  # the cycle resolves only from this side
@@ -88,6 +88,59 @@ def test_management_commands_validate_apply_and_prune(python, tmp_path):
         assert "would delete shop/old" in python(*apply, "--dry-run", status=10)
         python(*apply, "--yes")
         assert [each["name"] for each in cluster.json("schedules")] == ["filed", "purge"]
+
+
+ZONES = """
+import logging, sys, django, fencepost, pytest
+from pathlib import Path
+django.setup()
+from django.conf import settings
+from fencepost.client.application import declared_schedules
+from fencepost.errors import InputError
+from tests.support.deployments import Site, hourly, toml_file
+
+site, apply = Site(Path()), "apply --tasks fencepost.django"
+settings.TIME_ZONE = "Etc/UTC"
+site.cli(apply)
+settings.TIME_ZONE = "America/Los_Angeles"
+site.cli(apply)
+assert site.names() == {"shop/purge"}, "a stored schedule is accepted"
+
+for times in [{"cron": "@daily"}, {"cron": "*/5 9-17 * * *"}, {"at": ["2099-01-01T06:00:00"]}]:
+    fencepost.schedule("shop/new", "other", **times)
+    with pytest.raises(InputError, match='^shop/new: .*timezone="America/Los_Angeles" or timezone="UTC"'):
+        site.cli(f"{apply} --force")
+    declared_schedules._declarations.pop()
+Path("jobs.toml").write_text(toml_file([hourly("filed", cron="0 8 * * *")]))
+with pytest.raises(InputError, match="^demo/filed: "):
+    site.cli(f"{apply} -f jobs.toml --dry-run")
+assert site.names() == {"shop/purge"}
+
+accepted = [{"cron": "0 * * * *"}, {"every": "1d"}, {"at": "2099-01-01T06:00:00+01:00"}, {"cron": "0 7 * * *", "timezone": "UTC"}]
+for number, times in enumerate(accepted):
+    fencepost.schedule(f"shop/new-{number}", f"task-{number}", **times)
+site.cli(apply)
+assert len(site.names()) == 5
+
+logging.basicConfig(stream=sys.stdout)
+fencepost.testing.Client().load_schedules()
+"""
+
+
+def test_only_a_new_schedule_with_a_fixed_hour_must_choose_between_utc_and_the_projects_zone(python):
+    assert python("-c", ZONES).count("note: shop/purge: without a timezone") == 1
+
+
+@pytest.mark.parametrize("program", ["validate", "dev"])
+def test_a_schedule_that_ignores_the_projects_zone_gets_a_note(tmp_path, env, program):
+    (tmp_path / "settings.py").write_text(PROJECT["settings.py"] + 'TIME_ZONE = "Asia/Tokyo"')
+    # `dev` loads its definitions in this subprocess.
+    argv = {"validate": ["django", "fencepost_validate"], "dev": ["fencepost.process.definitions"]}[program]
+    request = '[[], ["fencepost.django"], false]'
+    done = subprocess.run(
+        [sys.executable, "-m", *argv], cwd=tmp_path, env=env, input=request, capture_output=True, text=True, check=True
+    )
+    assert "shop/purge: without a timezone" in done.stdout + done.stderr
 
 
 MODEL_TASKS = """
