@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables.deployment.schedule_sources import SourceGroup, first_schedules
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.schedules.schedule_lists import Summary
@@ -96,8 +97,12 @@ class _Retimed(NamedTuple):
 
 
 def _check_plan(context: Context) -> Iterator[Finding]:
-    """Pass on the cautions that the state machine's own rules give."""
-    return map(Finding.of_caution, context.plan.cautions)
+    """Pass on the cautions of the state machine's own rules. One that frees work which is not idempotent is a refusal."""
+    for caution in context.plan.cautions:
+        namespace, _, name = caution.schedule.partition("/")
+        is_freed = caution.kind == Code.MOVED_WORK and is_not_idempotent(context.declared[namespace, name])
+        # The result of a forced apply has the caution already.
+        yield Finding.of_caution(caution, Code.MOVED_PAYMENT if is_freed and not context.op.force else None)
 
 
 _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = (

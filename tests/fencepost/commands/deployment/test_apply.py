@@ -29,7 +29,7 @@ def shared(site):
     """A namespace with a definition of every source, and a second namespace."""
     site.send(KEEP)
     site.deploy(code=[hourly("code")], options="")
-    site.deploy(code=[hourly("staging/code")], options="")
+    site.deploy(code=[hourly("staging/code")], options="--force")
     site.deploy(code=[hourly("code-b")], options="--set b")
     site.deploy(file=[hourly("file"), rule("on-call"), PAGER], options="")
     site.deploy(file=[hourly("file-b"), rule("rule-b")], options="--set b")

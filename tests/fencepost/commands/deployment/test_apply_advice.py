@@ -151,7 +151,7 @@ def test_strict_refuses_to_replace_a_partly_used_schedule_until_the_intent_is_st
 
 @pytest.mark.parametrize(
     "after",
-    [[hourly("new", "pay-v2"), hourly("other")], [hourly("old", "other"), hourly("other", "pay")]],
+    [[hourly("new", "pay-v2"), hourly("other")], [hourly("old", "other"), hourly("other", "pay", idempotent=True)]],
     ids=["renamed and edited", "names swapped"],
 )
 def test_paused_work_that_may_run_under_another_name_gives_a_warning(site, after):

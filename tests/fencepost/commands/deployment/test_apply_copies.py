@@ -373,3 +373,12 @@ def test_a_schedule_that_up_pauses_after_its_removal_is_not_taken_for_a_forgotte
     assert [(each.name, each.subject) for each in conditions if "pause" in each.name] == [
         ("paused_schedules", "removed")
     ]
+
+
+@pytest.mark.parametrize(("idempotent", "options", "status"), [(False, "", 1), (False, "--force", 0), (True, "", 0)])
+def test_a_paused_payment_does_not_resume_under_another_name_unasked(site, idempotent, options, status):
+    site.deploy(file=[payment("old", idempotent=idempotent)], options="")
+    site.cli("disable demo/old")
+    swapped = [hourly("old", "report"), payment("new", idempotent=idempotent)]
+    assert site.deploy(file=swapped, options=options, status=status).count("takes over the target") == 1
+    assert payments_at(site, 1) == 1 - status

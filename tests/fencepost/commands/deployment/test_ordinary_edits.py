@@ -139,14 +139,14 @@ def test_the_outstanding_work_of_a_replaced_schedule_runs_without_a_second_payme
 
 
 @pytest.mark.parametrize(
-    ("replacement", "is_warned"),
+    ("replacement", "is_refused"),
     [(job(16, "new"), True), (job(16, "new", "other"), False), (job(16, "new", idempotent=True), True)],
 )
-def test_a_payment_that_returns_beside_its_replacement_gets_a_warning(site, replacement, is_warned):
+def test_a_payment_that_returns_beside_its_replacement_is_refused(site, replacement, is_refused):
     begin(site, [job()], 13)
     site.deploy(file=[replacement, UNRELATED])
-    printed = site.deploy(file=[job(), replacement, UNRELATED], options="")
-    assert ("demo/pay: returns beside demo/new" in printed) == is_warned
+    site.deploy(file=[job(), replacement, UNRELATED], options="", status=is_refused)
+    assert ("pay" in site.names()) != is_refused
 
 
 def test_one_of_two_daily_times_returns_without_a_warning(site):

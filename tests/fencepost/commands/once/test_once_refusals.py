@@ -67,7 +67,7 @@ def test_an_inferred_rename_does_not_free_the_id_for_a_copy(site):
         ([payment("new", renamed_from="eu")], ""),
         ([payment("new")], "--prune --yes"),
         ([payment("new"), payment("eu", once_id="other")], ""),
-        ([payment("elsewhere/eu")], ""),
+        ([payment("elsewhere/eu")], "--force"),
     ],
 )
 def test_an_id_can_pass_to_another_schedule(site, entries, options):
