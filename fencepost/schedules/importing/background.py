@@ -28,7 +28,7 @@ _DETACHING: Final = {
 }
 """Commands that leave a process behind, matched from the start of any word, with the fix for each."""
 SHELL_RUNNERS: Final = frozenset({"sh", "ash", "bash", "dash", "ksh", "zsh", "su", "runuser", "flock"})
-_COMMAND_OPTION: Final = re.compile(r"-[a-z]{0,4}c|--command")
+COMMAND_OPTION: Final = re.compile(r"-[a-z]{0,4}c|--command")
 NOT_STARTED_HERE: Final = frozenset(
     {"ssh", "docker", "docker-compose", "podman", "kubectl", "systemd-run", "echo", "printf", "logger", "grep"}
 )
@@ -64,7 +64,7 @@ def review_detaching(argv: Sequence[str], review: Review, depth: int = 0) -> Non
         program = word.rpartition("/")[2]
         if program in NOT_STARTED_HERE:
             return
-        if shell and depth < MAX_NESTING and _COMMAND_OPTION.fullmatch(words[i - 1]):
+        if shell and depth < MAX_NESTING and COMMAND_OPTION.fullmatch(words[i - 1]):
             in_foreground(word, shell, review, depth + 1)
             return
         shell = program if program in SHELL_RUNNERS else shell

@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final, Literal
 
+from msgspec import UNSET
+
 from fencepost.config.nearest import quoted
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.program_name import descriptive_name, program_name
@@ -15,6 +17,7 @@ from fencepost.schedules.importing.cron_time import Entry
 from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
+from fencepost.schedules.importing.pipelines import note_inner_pipeline, pipefail_for
 from fencepost.schedules.importing.placeholders import is_control_line
 from fencepost.worker.protocol import CommandTarget
 
@@ -162,16 +165,20 @@ class _Crontab:
         else:
             scheduler = "anacron" if entry.anacron_id else "supercronic"
             review_variables((shell, "-c", command), env, f"{scheduler}'s environment", review)
+        argv = _argv(shell, script, stdin)
+        if stdin is not None:
+            note_inner_pipeline((shell, "-c", script), review)
         schedule = ScheduleBody(
             namespace=self._defaults.namespace or "cron",
             name=entry.anacron_id or program_name(command) or "job",
             timezone=self._variables.get("CRON_TZ") or self._defaults.source_timezone,
             **self._translate_timing(entry, review, is_cron=is_cron),
             command=CommandTarget(
-                argv=_argv(shell, script, stdin),
+                argv=argv,
                 env={**env},
                 cwd=home or None,
                 user=user,
+                pipefail=UNSET if stdin is not None else pipefail_for(argv, review),
             ),
         )
         described = None if entry.anacron_id else descriptive_name(command)

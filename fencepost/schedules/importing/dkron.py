@@ -13,6 +13,7 @@ from fencepost.schedules.importing.background import in_foreground, review_detac
 from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected, Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.pipelines import pipefail_for
 from fencepost.worker.protocol import CommandTarget
 
 HEADER: Final = """\
@@ -220,6 +221,7 @@ def _translate_shell_executor(name: str, config: Mapping[str, str], review: Revi
         cwd=config.get("cwd") or None,
         timeout_ms=round(go_time.parse_duration_s(config.get("timeout") or "0") * 1000) or None,
         user=user or None,
+        pipefail=pipefail_for(argv, review),
     )
 
 

@@ -24,6 +24,7 @@ from fencepost.schedules.importing.job import (
 )
 from fencepost.schedules.importing.kubernetes_fields import review_fields
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.pipelines import pipefail_for
 from fencepost.schedules.importing.pod_template import pod_target
 from fencepost.schedules.importing.secret_variables import is_secret
 from fencepost.worker.protocol import CommandTarget, SecretName, Value
@@ -271,6 +272,7 @@ class _Translator:
             env=env,
             cwd=container.working_dir or None,
             timeout_ms=min(limits) * 1000 if limits else None,
+            pipefail=pipefail_for(argv, self._review),
         )
 
     def _translate_variable(self, variable: _Variable, earlier: Mapping[str, Value]) -> Value:

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.schedules.importing.job import Review, Untranslatable
+from fencepost.schedules.importing.pipelines import note_inner_pipeline
 from fencepost.worker.protocol.pod_rules import probe_warning
 from fencepost.worker.protocol.targets import PodTarget
 
@@ -33,6 +34,8 @@ class _Metadata(Struct):
 class _Container(Struct):
     name: str
     image: str = ""
+    command: list[str] | None = None
+    args: list[str] | None = None
 
 
 class _Spec(Struct, rename="camel"):
@@ -65,6 +68,8 @@ def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int 
         if value and key not in _REPLACED_METADATA:
             review.block(f"template.metadata.{key} is not translated; check whether the job needs it")
     _check_images(parsed.spec, review)
+    for container in (*(parsed.spec.init_containers or ()), *parsed.spec.containers):
+        note_inner_pipeline([*(container.command or ()), *(container.args or ())], review)
     for label in _JOB_LABEL.findall(json.dumps(spec)):
         if label not in labels:
             review.block(

@@ -6,10 +6,13 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
 
+from msgspec import UNSET, UnsetType
+
 from fencepost.schedules.importing.background import review_detaching
 from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.pipelines import note_inner_pipeline, pipefail_for
 from fencepost.schedules.importing.secret_variables import is_secret
 from fencepost.schedules.importing.systemd import systemd_time
 from fencepost.schedules.importing.systemd.systemd_conditions import require_visible
@@ -87,14 +90,16 @@ class ServiceTranslator:
         setup += [f"export {name}={shell_quote(value)}" for name, value in self._env.items() if is_deferred(value)]
         umask = self._validated_value("UMask", "0*[0-7]{1,3}")
         nofile = self._validated_value("LimitNOFILE", "[1-9][0-9]{0,9}")
+        argv, pipefail = self._build_argv([*guards, *setup])
         return CommandTarget(
-            argv=self._build_argv([*guards, *setup]),
+            argv=argv,
             env={name: value for name, value in self._env.items() if not is_deferred(value)},
             cwd=cwd,
             timeout_ms=self._timeout_ms(),
             user=self._user or None,
             umask=umask.zfill(3)[-3:] if umask else None,
             nofile=int(nofile) if nofile else None,
+            pipefail=pipefail,
         )
 
     def _value(self, *keys: str) -> str:
@@ -167,10 +172,10 @@ class ServiceTranslator:
             return "/", [f"cd {shell_quote(path)} 2>/dev/null || :"]
         return ("/", [f"cd {shell_quote(path)}"]) if is_deferred(path) else (path, [])
 
-    def _build_argv(self, setup: list[str]) -> tuple[str, ...]:
+    def _build_argv(self, setup: list[str]) -> tuple[tuple[str, ...], bool | UnsetType]:
         """Return a single plain command as is, or else a `/bin/sh` script that runs `setup` and every step.
 
-        Caveats about the steps, environment files and redirections are added to the review.
+        The second value is its `pipefail`. Caveats about the steps, environment files and redirections are added to the review.
 
         Raises Untranslatable if the service has no commands.
         """
@@ -179,16 +184,17 @@ class ServiceTranslator:
             raise Untranslatable(f"{self._service.name} has no ExecStart=")
         literal = [word for word in steps[0].words if isinstance(word, str) and not is_deferred(word)]
         if not (setup or loads or redirections) and steps == [_Step([*literal], may_fail=False)]:
-            return tuple(literal)
+            return tuple(literal), pipefail_for(literal, self._review)
         self._count_expansion(len(steps) * sum(map(len, [*loads, *redirections])))
         script = [*([_LOAD_ENV] if loads else []), *setup]
         for step in steps:  # systemd rereads environment files and reopens output files for each command
             checks = [_CHECK_SPLIT.format(word.name) for word in step.words if isinstance(word, _SplitVariable)]
             words = [shell_quote(word) if isinstance(word, str) else f"${word.name}" for word in step.words]
+            note_inner_pipeline([word for word in step.words if isinstance(word, str)], self._review)
             line = " ".join([*words, *redirections])
             script += [*loads, *(["set -f", *checks] if checks else [])]
             script.append(f"{line} || :" if step.may_fail else line if len(steps) > 1 else f"exec {line}")
-        return ("/bin/sh", "-ec", "; ".join(script))
+        return ("/bin/sh", "-ec", "; ".join(script)), UNSET
 
     def _translate_steps(self) -> Iterator[_Step]:
         """Yield the commands of ExecStartPre=, ExecStart= and ExecStartPost=, in that order.
