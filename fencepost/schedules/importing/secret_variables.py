@@ -4,6 +4,7 @@ import copy
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from functools import partial
 from hashlib import sha256
 from typing import Any, Final
 
@@ -45,6 +46,41 @@ _OPTION: Final = re.compile(
 _URL_PASSWORD: Final = re.compile(r"(?P<before>://[^\s/:@]*+:)(?!\$)(?P<value>[^\s/@]++)(?=@)")
 _MYSQL_OPTION: Final = re.compile(rf"(?<!\S) (?P<before> -p ) (?P<value> {_LITERAL} )", re.VERBOSE)
 _MYSQL_PROGRAM: Final = re.compile(r"\b(?:mysql|mariadb)")
+# These span arguments, so they also match an argv that is joined with NUL.
+_GAP: Final = r"[\s\0]"
+_ARGUMENT: Final = r"""(?P<value> (?! \\?"?[$`] )
+    (?: (?<=\0) [^\0]++ | (?: '[^'\0]++' | "[^"\0]++" | \\. | [^\s\0;&|'"] )++ ) )"""
+_REST_OF_COMMAND: Final = r"""(?: \0[^\0]*+ | '[^']*+' | "[^"]*+" | \\. | [^;&|\n] )*+"""
+_CURL_USER: Final = rf"""(?<={_GAP}) (?: -[a-zA-Z]{{0,8}}?[uU] {_GAP}*+ | --(?:proxy-)?user (?: = | {_GAP}++ ) )"""
+_UP_TO_QUOTE: Final = r"""(?P<value> (?! \\?[$`] ) [^'"\0]++ (?<!\\) )"""
+_CURL: Final = rf"\bcurl\b {_REST_OF_COMMAND}"
+_HEADER: Final = r"""(?i) (?P<before> (?: \bauthorization | api-?key | \w-token ) : \ *+ (?: (?:bearer|basic|token) \ ++ )?+ )
+    (?P<value> (?! \\?[$`] ) [^\s\0'"\\]++ (?: \ [^\s\0'"\\]++ (?= [\0'"\\] | $ ) )? )"""
+_IN_ARGUMENTS: Final = tuple(
+    (variable, re.compile(scope, re.VERBOSE), re.compile(secret, re.VERBOSE))
+    for variable, scope, secret in (
+        ("PASSWORD", _CURL, rf"""(?P<before> {_CURL_USER} (?<=\0) [^:\0]*+ : ) (?P<value> (?!\$) [^\0]++ )"""),
+        ("PASSWORD", _CURL, rf"""(?P<before> {_CURL_USER} ['"] [^:'"\0]*+ : ) {_UP_TO_QUOTE}"""),
+        ("PASSWORD", _CURL, rf"""(?P<before> {_CURL_USER} (?!\+) [^:\s\0'"]*+ : ) {_ARGUMENT}"""),
+        (
+            "TOKEN",
+            _CURL,
+            rf"""(?P<before> {_CURL_USER} ['"]? ) (?P<value> [\w-]++ ) (?= : (?: {_GAP} | $ | ['"]{_GAP} ) )""",
+        ),
+        ("TOKEN", r"(?s).+", _HEADER),
+        (
+            "SSHPASS",
+            rf"\bsshpass\b {_REST_OF_COMMAND}",
+            rf"(?P<before> sshpass (?: {_GAP}++ -v )? {_GAP}++ -p {_GAP}*+ ) {_ARGUMENT}",
+        ),
+        (
+            "REDISCLI_AUTH",
+            rf"\bredis-cli\b {_REST_OF_COMMAND}",
+            rf"(?P<before> {_GAP} (?: -a | --pass ) {_GAP}++ ) {_ARGUMENT}",
+        ),
+    )
+)
+"""The variable for a secret, the part of a command in which to look, and the secret's pattern there."""
 _SCRIPT_OPTION: Final = re.compile(r"-[a-z]*c")
 _KUBERNETES_REFERENCE: Final = re.compile(r"\$\(\w+\)")
 
@@ -55,12 +91,25 @@ def is_secret(name: str, value: str) -> bool:
         return False
     if re.match(_NAME_PATTERN, re.sub(r"\W", "_", name.upper()), re.VERBOSE | re.ASCII):
         return True
-    return bool(re.search(_URL_WITH_LOGIN, value) or _ASSIGNMENT.search(value))
+    return bool(re.search(_URL_WITH_LOGIN, value) or _ASSIGNMENT.search(value) or _split_arguments(value)[1])
 
 
 def without_assigned_secrets(text: str) -> str:
     """Replace each secret in a command line with a variable, as in `PGPASSWORD=$PGPASSWORD`."""
-    return _split_text(text, is_mysql=bool(_MYSQL_PROGRAM.search(text)))[0]
+    return _split_arguments(_split_text(text, is_mysql=bool(_MYSQL_PROGRAM.search(text)))[0])[0]
+
+
+def _split_arguments(text: str) -> tuple[str, list[tuple[str, str]]]:
+    """Like `_split_text`, for the secrets of `_IN_ARGUMENTS`."""
+    found: list[tuple[str, str]] = []
+
+    def to_variable(variable: str, secret: re.Pattern[str], part: re.Match[str]) -> str:
+        found.extend((variable, each["value"]) for each in secret.finditer(part[0]))
+        return secret.sub(rf"\g<before>${variable}", part[0])
+
+    for variable, scope, secret in _IN_ARGUMENTS:
+        text = scope.sub(partial(to_variable, variable, secret), text)
+    return text, found
 
 
 def _split_text(text: str, *, is_mysql: bool) -> tuple[str, list[tuple[str, str]]]:
@@ -146,7 +195,8 @@ def _split_secrets(argv: Sequence[str]) -> tuple[tuple[str, ...], list[tuple[str
             cleaned, found = _split_text(word, is_mysql=is_mysql)
             assigned += found
             words.append(cleaned)
-    return tuple(words), assigned
+    joined, found = _split_arguments("\0".join(words))
+    return tuple(joined.split("\0") if found else words), assigned + found
 
 
 def _block_assignments(assigned: Iterable[tuple[str, str]], review: Review) -> None:

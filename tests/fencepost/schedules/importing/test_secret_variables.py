@@ -1,6 +1,7 @@
 """The value of a variable that looks like a secret reaches no imported file, in any format."""
 
 import json
+import shlex
 import subprocess
 
 import pytest
@@ -180,3 +181,44 @@ def test_a_secret_in_an_argument_is_left_out_and_its_job_needs_review(tmp_path, 
 )
 def test_other_arguments_are_copied(tmp_path, line):
     assert line in " ".join(import_safely(tmp_path, f"0 3 * * * {line}\n").only().command.argv)
+
+
+IN_ARGUMENTS = [
+    "curl -u admin:{} https://example.com",
+    "curl 'https://example.com?a&b' -fsSu 'admin:a {}'",
+    'curl --proxy-user "admin:{}" https://example.com',
+    "curl -uadmin:{} https://example.com",
+    "curl -u admin:'{} b' https://example.com",
+    "curl -u {}: https://example.com",
+    'curl --header "Authorization: Bearer {}" https://example.com',
+    "wget --header='authorization: SSWS {}' https://example.com",
+    "curl -H X-Api-Key:{} https://example.com",
+    "curl -H 'PRIVATE-TOKEN: {}' https://example.com",
+    "sshpass -p {} ssh -p 22 example.com",
+    "sshpass -p'a; {}' ssh example.com",
+    "redis-cli -h example.com -a {} save",
+    "redis-cli --pass 'a {}' -h example.com save",
+]
+
+
+@pytest.mark.parametrize("command", IN_ARGUMENTS)
+@pytest.mark.parametrize("source", ["crontab", "systemd", "kubernetes", "pods"])
+def test_a_secret_in_the_arguments_of_a_known_program_is_left_out(tmp_path, source, command):
+    line = command.format(VALUE)
+    texts = {"crontab": f"0 3 * * * {line}\n", "systemd": timer(f"ExecStart=/bin/{shlex.join(shlex.split(line))}")}
+    found = import_safely(tmp_path, texts.get(source) or cronjob(*shlex.split(line)), pods=source == "pods")
+    assert "example.com" in str(found.draft())
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "curl -u admin https://example.com:8443/a",
+        'curl -u "admin:$(cat /etc/a)" -H "Authorization: Bearer $(cat /etc/b)" https://example.com',
+        "curl https://example.com && docker run -u 1000:1000 a",
+        "sshpass -f /etc/a ssh -p 22 example.com",
+        "redis-cli save && rsync -a /a /b",
+    ],
+)
+def test_arguments_that_hold_no_secret_stay(tmp_path, command):
+    assert import_safely(tmp_path, f"0 3 * * * {command}\n").only().command.argv[-1].endswith(command)
