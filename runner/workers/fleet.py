@@ -19,7 +19,7 @@ from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
-from fencepost.worker.protocol.targets import PIPEFAIL_EXTENSION, extensions_of
+from fencepost.worker.protocol.targets import PIPEFAIL_EXTENSION, UNPRIVILEGED, extensions_of
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.task_policy import NOT_REQUIRED
 
@@ -191,6 +191,8 @@ class Fleet:
         allowed = [each for each in capable if each.may_allow(user)]
         if user is not None and not allowed:
             fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
+            if user == UNPRIVILEGED:
+                fix = "set `default_user` in a root worker's worker.toml, name another command.user, or upgrade a 0.12.0 worker"
             name = printable(user)
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
         undrained = self._undrained(allowed)

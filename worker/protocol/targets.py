@@ -12,6 +12,8 @@ from msgspec.structs import fields
 
 MAX_SECRETS: Final = 2
 NAME_PATTERN: Final = r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?"
+UNPRIVILEGED: Final = "@unprivileged"
+"""A `user` that means the worker's default. A worker lists it among its users unless that default is root."""
 LARGEST: Final = (1 << 53) - 1  # the largest integer that every JSON parser preserves
 Ordinal = Annotated[int, Meta(ge=1, le=LARGEST)]
 Name = Annotated[str, Meta(max_length=64, pattern=rf"^{NAME_PATTERN}\Z")]
@@ -38,8 +40,8 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
         env: environment variables, or secrets, to add to those that every command receives.
         cwd: working directory. Default: the worker's.
         timeout_ms: time until SIGTERM, with SIGKILL 10 s later.
-        user: run as this user, with its groups and `HOME`, if the worker allows it. Default: the worker's `default_user`,
-            or else the user that runs the worker.
+        user: run as this user, with its groups and `HOME`, if the worker allows it. `@unprivileged` means the default,
+            unless that is root. Default: the worker's `default_user`, or else the user that runs the worker.
         umask: the umask, as three octal digits. Default: the worker's.
         nofile: open file limit per process. Default: the worker's at startup.
         memory_mib: address space limit per process; allocations beyond it fail. Default: unlimited.

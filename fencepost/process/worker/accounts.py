@@ -9,6 +9,7 @@ from typing import Final
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.manual import cite
+from fencepost.worker.protocol.targets import UNPRIVILEGED
 
 _GUIDE: Final = cite("docs/jobs/run-as-user.md")
 
@@ -43,6 +44,12 @@ def user_to_switch_to(config: WorkerConfig, worker_uid: int) -> str | None:
     """Return the user for commands that name none; None if they keep the worker's. Requires `check_accounts`."""
     user = config.default_user
     return None if user is None or pwd.getpwnam(user).pw_uid == worker_uid else user
+
+
+def allowed_users(config: WorkerConfig, worker_uid: int) -> frozenset[str]:
+    """Return the values of `command.user` that a worker accepts. Requires `check_accounts`."""
+    default_uid = worker_uid if config.default_user is None else pwd.getpwnam(config.default_user).pw_uid
+    return config.users if default_uid == 0 else config.users | {UNPRIVILEGED}
 
 
 def root_warnings(config: WorkerConfig, worker_uid: int, *, has_tasks: bool) -> list[str]:

@@ -20,7 +20,7 @@ from fencepost.log import get_logger
 from fencepost.manual.kubernetes import is_in_pod
 from fencepost.process.certificates import open_admission
 from fencepost.process.system import SystemClock
-from fencepost.process.worker.accounts import root_warnings, user_to_switch_to
+from fencepost.process.worker.accounts import allowed_users, root_warnings, user_to_switch_to
 from fencepost.process.worker.adopted_workers import AdoptedWorkers
 from fencepost.process.worker.host_shutdown import SHELL_WARNING, has_temporary_ledger, is_behind_shell
 from fencepost.process.worker.other_systems import left_out
@@ -199,7 +199,7 @@ def _open_engines(
         host_env=os.environ,
         clock=setup.clock,
         secrets=SecretFiles(config.secrets),
-        users=config.users,
+        users=allowed_users(config, os.geteuid()),
         default_user=user_to_switch_to(config, os.geteuid()),
         pipefail_shell=shell,
     ) as commands:
@@ -237,7 +237,7 @@ def _assemble(
         serves=config.serves,
         tasks=[each.form for each in setup.tasks.values()],
         isolated_tasks=isolated_names(setup.tasks),
-        users=config.users,
+        users=allowed_users(config, os.geteuid()),
         code_version=code_version() if setup.tasks else "",
         host_id=config.host_id,
         own_pod=find_own_pod(socket.gethostname()),

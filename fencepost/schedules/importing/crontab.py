@@ -28,7 +28,7 @@ HEADER: Final = """\
 # The latest missed occurrence still runs, within its catch-up window; set catch_up.policy = "none" to match cron.
 # cron starts jobs in the user's home directory. Commands with a visible relative path change to it first, but others
 # start in the worker's directory; set command.cwd = "/home/NAME" to change that.
-# Jobs without command.user run as the worker's user. Background processes are killed when the job exits.
+# Background processes are killed when the job exits.
 # Commands do not inherit /etc/environment or a container's variables; they get the worker's PATH, HOME, LANG and TZ.
 # Scripts and programs that read any other variable need it in command.env.
 # Output is not mailed. Read it with `fencepost logs RUN`, and add a [[notify]] rule for failures."""

@@ -15,6 +15,7 @@ from fencepost.schedules.importing.job import Defaults, Job, Rejected, Source
 from fencepost.schedules.importing.limits import MAX_LINES, check_limit
 from fencepost.schedules.importing.systemd import timers
 from fencepost.schedules.importing.writing import Output, render
+from fencepost.worker.protocol.targets import UNPRIVILEGED
 
 Format = Literal["crontab", "supercronic", "anacrontab", "systemd", "kubernetes", "dkron"]
 FORMATS: Final[tuple[Format, ...]] = get_args(Format)
@@ -94,11 +95,13 @@ def _next_steps(scheduler: str, defaults: Defaults) -> Iterator[str]:
 
 
 def _describe_options(defaults: Defaults) -> Iterator[str]:
-    """Yield header lines on the time zone, namespace and pool, and the pool's definition if one was given."""
+    """Yield header lines on the time zone, user, namespace and pool, and the pool's definition if one was given."""
     zone_origin = (
         "from --tz" if defaults.timezone else "the importing host's zone" if defaults.host_timezone else "the default"
     )
     yield f"# Times without a zone are in {defaults.source_timezone}, {zone_origin}. To change it: fencepost import --tz ZONE"
+    if not defaults.pods:
+        yield f"# command.user = \"{UNPRIVILEGED}\" means the worker's own or default user, but never root. Name the job's user there."
     if not defaults.namespace:
         yield "# Applying replaces schedules of the same name. For each host or user: fencepost import --namespace NS"
     if defaults.pool == DEFAULT_POOL:

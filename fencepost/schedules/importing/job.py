@@ -118,6 +118,7 @@ class Job:
         schedule: still has the source's job name, which may be invalid or duplicated.
         identity: hashed to distinguish jobs with the same name; defaults to the command's argv, or a pod's origin.
         descriptive_name: replaces the name before that hash. It must follow from `identity` alone.
+        ran_as_root: the source ran it as the host's root unless it named a user.
     """
 
     origin: str
@@ -125,6 +126,7 @@ class Job:
     review: Review
     identity: tuple[str, ...] = ()
     descriptive_name: str | None = None
+    ran_as_root: bool = False
 
 
 @dataclass(frozen=True, slots=True)

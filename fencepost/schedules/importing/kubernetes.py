@@ -31,7 +31,7 @@ from fencepost.worker.protocol import CommandTarget, SecretName, Value
 from fencepost.worker.protocol.targets import PodTarget
 
 HEADER: Final = """\
-# Commands run on the worker's host as the worker's user, without their image. Install their programs there,
+# Commands run on the worker's host, without their image. Install their programs there,
 # and set the image's variables in command.env.
 # To run the jobs in Kubernetes with their whole pod template instead: fencepost import --pods
 # A retry may run on any worker. Missed occurrences are caught up for at most 30 days."""

@@ -25,6 +25,7 @@ from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, che
 from fencepost.schedules.importing.placeholders import review_placeholders
 from fencepost.schedules.importing.secret_variables import SecretVariables, without_assigned_secrets
 from fencepost.worker.protocol.login_sessions import login_session_warning
+from fencepost.worker.protocol.targets import UNPRIVILEGED
 
 MAX_NAME_CHARS: Final = 60
 """Leaves space for a numeric suffix."""
@@ -129,7 +130,7 @@ def _note_repeats(jobs: Iterable[Job | Rejected]) -> None:
 def _render_job(job: Job, names: _Names, secrets: SecretVariables, now_ms: int, defaults: Defaults) -> str:
     """Name and validate a job, and return its TOML below its review notes, commented out if it has blockers.
 
-    Applies the default pool and shadow mode. A validation error or an inactive `after` job adds a blocker.
+    Applies the default pool, user and shadow mode. A validation error or an inactive `after` job adds a blocker.
     An unblocked job is added to `names.active`, so that later jobs can depend on it.
     """
     source, review = job.schedule, job.review
@@ -145,6 +146,10 @@ def _render_job(job: Job, names: _Names, secrets: SecretVariables, now_ms: int, 
         review.block(error)
     if schedule.command is not None and schedule.command.user is not None:
         review.note(f"workers must list {schedule.command.user} in `users`")
+    elif schedule.command is not None and not job.ran_as_root:
+        schedule = msgspec.structs.replace(
+            schedule, command=msgspec.structs.replace(schedule.command, user=UNPRIVILEGED)
+        )
     if schedule.command is not None and (warning := login_session_warning(schedule.command.argv)):
         review.note(warning)
     text = entry_text("schedule", schedule)

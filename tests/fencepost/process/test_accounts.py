@@ -12,8 +12,9 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
 from fencepost.config.toml_file import TomlFile
 from fencepost.main import main
-from fencepost.process.worker.accounts import check_accounts, root_warnings, user_to_switch_to
+from fencepost.process.worker.accounts import allowed_users, check_accounts, root_warnings, user_to_switch_to
 from fencepost.provisioning.allow_users import with_accounts
+from tests.support.imported import run_import
 
 NOBODY = 65534
 OTHER_USER = pwd.getpwnam("daemon" if os.geteuid() == NOBODY else "nobody")  # does not own the test's files
@@ -98,3 +99,14 @@ def test_allowing_users_changes_only_the_two_keys(tmp_path, before):
 def test_allowing_an_unknown_user_is_a_usage_error(capsys):
     assert main(["worker", "allow-users", "nobody,no-such-user"]) == 2
     assert "no-such-user" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("uid", "default_user", "is_allowed"),
+    [(0, None, False), (0, "root", False), (0, "nobody", True), (1000, None, True)],
+)
+def test_an_imported_personal_crontab_never_runs_as_root(tmp_path, config, uid, default_user, is_allowed):
+    user = run_import(tmp_path, "0 3 * * * /bin/id\n").only().command.user
+    config = replace(config, users=frozenset({"root"}), default_user=default_user)
+    assert user is not None
+    assert (user in allowed_users(config, uid)) == is_allowed

@@ -38,6 +38,7 @@ from fencepost.worker.engine.shifted_time import scheduled_local_time, shifted_l
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import BACKGROUND, Claim, CommandTarget, SecretName, StreamName
+from fencepost.worker.protocol.targets import UNPRIVILEGED
 
 INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
@@ -141,7 +142,7 @@ class CommandEngine:
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
             raise Refused(f"user {target.user} is not allowed on this worker; add it to `users` in worker.toml")
-        user = default_user if target.user is None else target.user
+        user = default_user if target.user in {None, UNPRIVILEGED} else target.user
         job_env = {name: self._secrets.resolve(binding.namespace, value) for name, value in target.env.items()}
         identity = attempt_environment(claim, token)
         job = Job(

@@ -126,9 +126,8 @@ class ServiceTranslator:
         if group:
             report = self._review.note if group == (self._user or "root") else self._review.block
             report(f"Group={group} is not applied; the command runs with its user's groups")
-        if not self._user:
-            owner = {True: "root", False: "the unit's owner", None: "root (or its owner, for --user)"}[self._system]
-            self._review.note(f"systemd ran this as {owner}; it runs as the worker's user unless you set command.user")
+        if self._system and not self._user:
+            self._review.note("systemd ran this as root; it runs as the worker's user unless you set command.user")
 
     def _environment(self) -> Iterator[tuple[str, str]]:
         """Yield the expanded Environment= assignments, noting invalid ones in the review."""

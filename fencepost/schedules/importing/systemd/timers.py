@@ -111,7 +111,7 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
         **_translate_delays(timer, review),
         command=ServiceTranslator(service, review, system=system).command([*checks]),
     )
-    return Job(name or "timer", schedule, review)
+    return Job(name or "timer", schedule, review, ran_as_root=bool(system))
 
 
 def _service_of(timer: Unit, units: UnitFiles, specifiers: Specifiers) -> Unit:
