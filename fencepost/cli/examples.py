@@ -5,7 +5,7 @@ from typing import Final
 EXAMPLES: Final = (
     "dev schedules.toml",
     "up schedules.toml --tasks myapp.jobs",
-    "import /etc/crontab --system --shadow > schedules.toml",
+    "import /etc/crontab --system --namespace web1 --shadow > web1-system.toml",
     "validate billing.toml reports.toml",
     "schema > fencepost.schema.json",
     "completion bash > ~/.local/share/bash-completion/completions/fencepost",

@@ -103,7 +103,7 @@ def _describe_options(defaults: Defaults) -> Iterator[str]:
     if not defaults.pods:
         yield f"# command.user = \"{UNPRIVILEGED}\" means the worker's own or default user, but never root. Name the job's user there."
     if not defaults.namespace:
-        yield "# Applying replaces schedules of the same name. For each host or user: fencepost import --namespace NS"
+        yield "# Applying replaces schedules of the same name. Give each host or user its own file name, and: fencepost import --namespace NS"
     if defaults.pool == DEFAULT_POOL:
         yield "# Any worker may run these jobs. To pin them to a host: fencepost import --pool POOL"
     else:
