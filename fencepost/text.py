@@ -17,17 +17,17 @@ class NotText(ValueError):
         self.line = line
 
 
-def decode_text(raw: bytes, encoding: str = "UTF-8") -> str:
+def decode_text(raw: bytes, encoding: str = "UTF-8", errors: str = "strict") -> str:
     """Decode UTF-8 or UTF-16 as a byte order mark declares, and otherwise `encoding`, which names a Python codec.
 
     Raises:
-        NotText: the bytes are invalid in that encoding, or the text contains NUL.
+        NotText: the bytes are invalid in that encoding and `errors` is strict, or the text contains NUL.
     """
     # The library's own labels are those of browsers, which read `ascii` and `latin1` as Windows-1252.
     unmarked = webencodings.Encoding(encoding, codecs.lookup(encoding))
     text: str
     try:
-        text, _ = webencodings.decode(raw, unmarked, errors="strict")
+        text, _ = webencodings.decode(raw, unmarked, errors=errors)
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
     else:

@@ -53,7 +53,7 @@ def register(commands: Commands) -> None:
     command.add_argument(
         "--encoding",
         metavar="NAME",
-        help="encoding of input without a byte order mark, such as cp1252 (default: UTF-8)",
+        help="convert a single file without a byte order mark from this encoding, such as cp1252 (default: UTF-8)",
     )
     command.add_argument(
         "--shadow", action="store_true", help="set shadow = true: record occurrences without launching them"

@@ -57,7 +57,7 @@ def test_files_from_windows_are_read(path, reader, mark, encoding):
     assert read(path) == expected
 
 
-@pytest.mark.parametrize("reader", READERS)
+@pytest.mark.parametrize("reader", [each for each in READERS if each != "import"])  # it rejects single jobs
 @pytest.mark.parametrize(
     ("content", "cause"),
     [

@@ -81,6 +81,11 @@ def is_cut_short(line: str) -> bool:
     return bool(is_open) or "'" in masked or '"' in masked or masked.endswith(" +")
 
 
+def without_comment(line: str) -> str:
+    """Return a shell command without the comment at its end."""
+    return line[: len(_mask(line).rstrip())]
+
+
 def _mask(line: str) -> str:
     """Replace comments with spaces, and quoted text and other `_INERT` matches with `_`, preserving offsets."""
     return _INERT.sub(lambda text: (" " if text["comment"] else "_") * len(text[0]), line)

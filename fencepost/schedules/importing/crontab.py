@@ -12,10 +12,10 @@ from fencepost.config.nearest import quoted
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.program_name import descriptive_name, program_name
 from fencepost.schedules.importing import cron_time
-from fencepost.schedules.importing.background import in_foreground, is_cut_short
+from fencepost.schedules.importing.background import in_foreground, is_cut_short, without_comment
 from fencepost.schedules.importing.cron_time import Entry
 from fencepost.schedules.importing.inherited_variables import review_variables
-from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
+from fencepost.schedules.importing.job import DAY_S, UNDECODED, Defaults, Job, Rejected, Review, Source, jitter_window_s
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
 from fencepost.schedules.importing.pipelines import note_inner_pipeline, pipefail_for
 from fencepost.schedules.importing.placeholders import is_control_line
@@ -145,6 +145,7 @@ class _Crontab:
         user, text = (None, entry.rest) if entry.anacron_id else split_user(entry.rest, self._defaults, review)
         text = _strip_options(text, review)
         text, stdin = _split_stdin(text) if is_cron else (text, None)
+        text = without_comment(text) if UNDECODED in text else text
         if stdin is not None and is_cut_short(text):
             review.block(r"cron cuts this command at %, but BusyBox and supercronic do not; write \% and import again")
         elif stdin is not None:

@@ -18,13 +18,19 @@ def read_source(path: Path, *, system: bool = False, encoding: str | None = None
 
     Args:
         system: a directory without timers contains system crontabs.
-        encoding: of the files that have no byte order mark; None for UTF-8.
+        encoding: of a single file without a byte order mark; None for UTF-8.
 
     Raises:
-        InputError: the input is unreadable, too large, or a directory of unknown content.
+        InputError: the input is unreadable, too large, a directory of unknown content, or several files and
+            has an `encoding`.
     """
     reader = _Reader(encoding or "UTF-8")
     try:
+        if encoding and path != STDIN and (path.is_dir() or path.suffix == ".timer"):
+            raise InputError(
+                f"{path}: --encoding would also convert the files that are UTF-8; import the one file that needs it,"
+                " or its `systemctl cat`"
+            )
         if path.suffix == ".timer" and (path.exists() or path.with_name(unit_names.template_of(path.name)).exists()):
             return _read_units(path.absolute().parent, [path.name], reader)
         if path == STDIN or not path.is_dir():
@@ -73,7 +79,10 @@ class _Reader:
         self._encoding, self._total = encoding, 0
 
     def read(self, path: Path) -> str:
-        """Return a file or standard input with Unix line endings. Its bytes count toward the whole import's limit."""
+        """Return a file or standard input with Unix line endings. Its bytes count toward the whole import's limit.
+
+        Invalid bytes become `UNDECODED`, which matters only where it reaches a job.
+        """
         if path == STDIN:
             raw = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
         else:
@@ -82,9 +91,9 @@ class _Reader:
         self._total += len(raw)
         try:
             check_limit(self._total, MAX_INPUT_BYTES, "bytes")
-            text = decode_text(raw, self._encoding)
+            text = decode_text(raw, self._encoding, errors="replace")
         except NotText as error:
-            advice = "or name its encoding, as in --encoding cp1252 or --encoding utf-16-le"
+            advice = "or name its encoding, as in --encoding utf-16-le"
             raise InputError(f"{path}:{error.line}: {error}, {advice}") from error
         except (InputError, UnicodeError) as error:  # a few codecs, such as punycode, report no position
             raise InputError(f"{path}: {error}") from error

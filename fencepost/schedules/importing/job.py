@@ -18,6 +18,8 @@ from fencepost.runner.ids import NAME
 
 DAY_S: Final = 86_400
 MAX_CATCH_UP_S: Final = 30 * DAY_S
+UNDECODED: Final = "\N{REPLACEMENT CHARACTER}"
+"""Stands for bytes of the source that are invalid in its encoding."""
 PLACEHOLDER: Final = "EDIT-ME"
 """Marks a value that the user must supply in a commented-out schedule."""
 

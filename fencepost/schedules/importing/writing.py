@@ -20,7 +20,7 @@ from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.file_text import entry_text
-from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
+from fencepost.schedules.importing.job import PLACEHOLDER, UNDECODED, Defaults, Job, Rejected
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
 from fencepost.schedules.importing.placeholders import review_placeholders
 from fencepost.schedules.importing.secret_variables import SecretVariables, without_assigned_secrets
@@ -30,6 +30,10 @@ from fencepost.worker.protocol.targets import UNPRIVILEGED
 MAX_NAME_CHARS: Final = 60
 """Leaves space for a numeric suffix."""
 DIGEST_CHARS: Final = 6
+_INVALID_BYTES: Final = (
+    "the job or one of its variables has bytes that are not UTF-8, and converting them would change the command;"
+    " move them into a script, and import again"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,10 +107,13 @@ def _collect_within_limits(translated: Iterable[Job | Rejected]) -> list[Job | R
         except UnicodeEncodeError:
             jobs.append(Rejected(job.origin, "the job or its file name contains invalid Unicode"))
             continue
+        if isinstance(job, Job) and UNDECODED.encode() in msgspec.json.encode(job.schedule):
+            jobs.append(Rejected(job.origin, _INVALID_BYTES))
+        else:
+            jobs.append(job)
         total += size
         check_limit(size, MAX_BYTES, "bytes per job")
         check_limit(total, MAX_OUTPUT_BYTES, "bytes of translated jobs")
-        jobs.append(job)
         check_limit(len(jobs), MAX_JOBS, "jobs")
     if not jobs:
         raise InputError("no jobs found")

@@ -265,7 +265,26 @@ def test_counts_are_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 def test_another_encoding_must_be_named(tmp_path, capsys, form):
     file = tmp_path / "file"
     file.write_text(TEXTS[form].replace("--quiet", "/файл"), encoding="koi8-r")
-    assert main(["import", str(file)]) == 2
-    assert "name its encoding, as in --encoding" in capsys.readouterr().err
+    assert main(["import", str(file)]) == 0
+    output = capsys.readouterr()
+    assert ("[[schedule]]" in output.out, "# Not imported" in output.out) == (False, True)
+    assert "--encoding" not in output.out + output.err
     assert '/файл"]' in written(tmp_path, capsys, str(file), "--encoding", "koi8-r")
-    assert [main(["import", str(file), "--encoding", each]) for each in ("ascii", "hex", "none")] == [2, 2, 2]
+    assert [main(["import", str(file), "--encoding", each]) for each in ("hex", "none")] == [2, 2]
+
+
+@pytest.mark.parametrize("form", [each for each in TEXTS if not TEXTS[each].lstrip().startswith(("[{", "{"))])
+def test_the_bytes_of_a_comment_do_not_matter(tmp_path, capsys, form):
+    file = tmp_path / "file"
+    file.write_bytes(b"# f\xfcr\xe2\n" + TEXTS[form].replace("--quiet", "/Büro").encode())
+    assert '/Büro"]' in written(tmp_path, capsys, str(file))
+
+
+def test_a_directory_with_a_legacy_comment_keeps_its_commands(tmp_path, capsys):
+    folder = tmp_path / "cron.d"
+    folder.mkdir()
+    (folder / "old").write_bytes(b"# f\xfcr\n0 1 * * * root /bin/old # f\xfcr\n0 1 * * * root /bin/lost '# f\xfcr'\n")
+    (folder / "new").write_bytes("0 2 * * * root /bin/sync /srv/Büro\n".encode())
+    assert main(["import", str(folder), "--encoding", "cp1252"]) == 2
+    found = run_import(tmp_path, read_source(folder, system=True), defaults=Defaults(system=True))
+    assert {each.command.argv[2] for each in found.schedules.values()} == {"/bin/old", "/bin/sync /srv/Büro"}
