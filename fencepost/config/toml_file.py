@@ -28,6 +28,21 @@ class TomlError(InputError):
         self.keys, self.line = keys, line or 0
 
 
+def read_text(path: Path, stream: BinaryIO | None = None) -> str:
+    """Return the text that `TomlFile.read` parses; raises InputError if it is unreadable, too long or not text."""
+    try:
+        with path.open("rb") if stream is None else nullcontext(stream) as file:
+            raw = file.read(MAX_BYTES + 1)
+    except OSError as error:
+        raise InputError(f"{path}: cannot be read: {error.strerror}") from error
+    if len(raw) > MAX_BYTES:
+        raise InputError(f"{path}: longer than {MAX_BYTES} bytes; split the file")
+    try:
+        return decode_text(raw)
+    except NotText as error:
+        raise TomlError(path, error.line, str(error)) from error
+
+
 class TomlFile:
     """A parsed file that keeps its source text, to locate errors and to make edits that preserve comments."""
 
@@ -45,18 +60,7 @@ class TomlFile:
         Raises:
             InputError: the file is unreadable, exceeds a limit or is not valid TOML.
         """
-        try:
-            with path.open("rb") if stream is None else nullcontext(stream) as file:
-                raw = file.read(MAX_BYTES + 1)
-        except OSError as error:
-            raise InputError(f"{path}: cannot be read: {error.strerror}") from error
-        if len(raw) > MAX_BYTES:
-            raise InputError(f"{path}: longer than {MAX_BYTES} bytes; split the file")
-        try:
-            text = decode_text(raw)
-        except NotText as error:
-            raise TomlError(path, error.line, str(error)) from error
-        return cls.parse(path, text)
+        return cls.parse(path, read_text(path, stream))
 
     @classmethod
     def parse(cls, path: Path, text: str) -> Self:

@@ -1,6 +1,7 @@
 """Loads the `[[calendar]]` tables of a schedule file and the date files that they include."""
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -8,7 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.config.nearest import quoted
-from fencepost.config.toml_file import NAME_FORM, TomlError, TomlFile
+from fencepost.config.toml_file import NAME_FORM, TomlError, TomlFile, read_text
 from fencepost.config.toml_lines import Keys
 from fencepost.config.toml_types import TypeContext
 from fencepost.errors import InputError
@@ -19,7 +20,11 @@ from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 
 MAX_INCLUDED_CHARS: Final = 2 << 20  # of all date files together; twice the size of an apply request
-_EXPECTED_FORMAT: Final = '; a date file is TOML with one key, dates = ["2026-12-25"], not iCalendar, JSON or CSV'
+_EXPECTED_FORMAT: Final = (
+    'a date file has one date such as 2026-12-25 on each line, or is TOML with dates = ["2026-12-25"]'
+)
+_TOML_KEY: Final = re.compile(r"""^[ \t]*+[\w"']++[ \t]*+=""", re.MULTILINE)
+_DATE_OR_RANGE: Final = re.compile(r"\d{4}-\d\d-\d\d(\.\.\d{4}-\d\d-\d\d)?")
 
 
 class CalendarForm(Struct, forbid_unknown_fields=True):
@@ -28,7 +33,8 @@ class CalendarForm(Struct, forbid_unknown_fields=True):
     Attributes:
         name: a name that is unique in the schedule file.
         dates: up to 10,000 dates and ranges.
-        file: a file in or below the schedule file's directory, which contains only `dates = [...]`.
+        file: a file in or below the schedule file's directory, with one date or range on each line, or in TOML with
+            only `dates = [...]`.
     """
 
     name: str
@@ -43,11 +49,18 @@ class _DatesForm(Struct, forbid_unknown_fields=True):
 
 
 @dataclass(frozen=True, slots=True)
-class _Source:
-    """The origin of a calendar's dates: the number given inline, and the file that holds the rest."""
+class _DateFile:
+    """The dates of a file.
 
-    inline: int
-    date_file: TomlFile | None
+    Attributes:
+        size: in characters.
+        line_of: returns the line of the date with an index.
+    """
+
+    path: Path
+    size: int
+    dates: Sequence[str]
+    line_of: Callable[[int], int | None]
 
 
 def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[CalendarBody, ...], Calendars]:
@@ -67,13 +80,13 @@ def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[
         form = file.convert(CalendarForm, label, value=value, context=TypeContext(CalendarForm, ("calendar", i)))
         if NAME.fullmatch(form.name) is None:
             raise file.error_at(("calendar", i, "name"), f"calendar: {quoted(form.name)} is not a name: {NAME_FORM}")
-        body, source = _load_dates(file, i, form)
+        body, date_file = _load_dates(file, i, form)
         try:
             calendars.add(i, body)
         except BadCalendar as error:
-            raise _locate_error(file, body, source, error) from error
+            raise _locate_error(file, body, date_file, error) from error
         bodies.append(body)
-        included_chars += source.date_file.size if source.date_file else 0
+        included_chars += date_file.size if date_file else 0
         if included_chars > MAX_INCLUDED_CHARS:
             raise file.error_at(
                 ("calendar", i), f"date files exceed {MAX_INCLUDED_CHARS >> 20} MiB in total; split the file"
@@ -94,24 +107,39 @@ def referenced_files(path: Path) -> list[Path]:
     return [path.parent / name for name in names[:MAX_CALENDARS] if isinstance(name, str)]
 
 
-def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody, _Source]:
-    """Return a calendar with its inline dates and those read from its file, plus their origin for errors."""
+def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody, _DateFile | None]:
+    """Return a calendar with its inline dates and those read from its file, and that file."""
     if form.dates is None and form.file is None:
         message = f'calendar {form.name}: write dates = ["2026-12-25"], file = "holidays.toml", or both'
         raise file.error_at(("calendar", index), message)
     inline = tuple(form.dates or ())
     if form.file is None:
-        return CalendarBody(form.name, inline), _Source(len(inline), None)
+        return CalendarBody(form.name, inline), None
     try:
-        date_file = TomlFile.read(_resolve_date_file(file.path, form.file))
+        path = _resolve_date_file(file.path, form.file)
+        text = read_text(path)
     except InputError as error:
-        is_foreign = isinstance(error, TomlError) and (error.line == 1 or not form.file.endswith(".toml"))
-        message = f"calendar {form.name}: file: {error}{_EXPECTED_FORMAT if is_foreign else ''}"
-        raise file.error_at(("calendar", index, "file"), message) from error
-    if "dates" not in date_file.table and not form.file.endswith(".toml"):  # `["2026-12-25"]` is also valid TOML
-        raise file.error_at(("calendar", index, "file"), f"calendar {form.name}: file: no dates{_EXPECTED_FORMAT}")
-    included = date_file.convert(_DatesForm, value=Normalizer(date_file.literal).normalize(date_file.table, _DatesForm))
-    return CalendarBody(form.name, (*inline, *included.dates)), _Source(len(inline), date_file)
+        raise file.error_at(("calendar", index, "file"), f"calendar {form.name}: file: {error}") from error
+    date_file = _parse_toml(path, text) if _TOML_KEY.search(text) else _parse_list(path, text)
+    return CalendarBody(form.name, (*inline, *date_file.dates)), date_file
+
+
+def _parse_toml(path: Path, text: str) -> _DateFile:
+    file = TomlFile.parse(path, text)
+    form = file.convert(_DatesForm, value=Normalizer(file.literal).normalize(file.table, _DatesForm))
+    return _DateFile(path, len(text), form.dates, lambda index: file.line_of(("dates", index)))
+
+
+def _parse_list(path: Path, text: str) -> _DateFile:
+    """Read one date or range from each line, apart from blanks and `#` comments. Errors quote nothing of the file."""
+    lines = (line.partition("#")[0].strip() for line in text.splitlines())
+    dates = {number: line for number, line in enumerate(lines, 1) if line}
+    if not dates:
+        raise TomlError(path, None, f"no dates; {_EXPECTED_FORMAT}")
+    for number, line in dates.items():
+        if not _DATE_OR_RANGE.fullmatch(line):
+            raise TomlError(path, number, f"not a date; {_EXPECTED_FORMAT}")
+    return _DateFile(path, len(text), list(dates.values()), list(dates).__getitem__)
 
 
 def _resolve_date_file(path: Path, name: str) -> Path:
@@ -139,12 +167,13 @@ def _resolve_date_file(path: Path, name: str) -> Path:
     return date_file
 
 
-def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: BadCalendar) -> InputError:
+def _locate_error(file: TomlFile, body: CalendarBody, date_file: _DateFile | None, error: BadCalendar) -> InputError:
     """Return the error positioned at its line in the schedule file, or in the date file that holds the bad date."""
     message = f"calendar {body.name}: {_key_prefix(error.keys)}{error}"
+    inline = len(body.dates) - (len(date_file.dates) if date_file else 0)
     match error.keys:
-        case ("dates", int(index)) if source.date_file is not None and index >= source.inline:
-            return source.date_file.error_at(("dates", index - source.inline), message)
+        case ("dates", int(index)) if date_file is not None and index >= inline:
+            return TomlError(date_file.path, date_file.line_of(index - inline), message)
         case _:
             return file.error_at(("calendar", error.index, *error.keys), message)
 

@@ -198,10 +198,25 @@ def test_any_file_yields_a_body_or_a_printable_one_line_error(
         ("de.ics", "BEGIN:VCALENDAR\r\nEND:VCALENDAR\r\n"),
         ("de.json", '[\n  {"date": "2026-12-25"}\n]'),
         ("de.json", '["2026-12-25"]'),
+        ("de.csv", "2026-12-25,Christmas\n"),
+        ("de.txt", "25.12.2026\n"),
+        ("de.txt", "# none yet\n"),
         ("de.toml", '{"dates": ["2026-12-25"]}'),
     ],
 )
 def test_a_date_file_in_another_format_names_the_expected_one(tmp_path, name, content):
     (tmp_path / name).write_text(content)
-    with pytest.raises(InputError, match=r'a date file is TOML with one key, dates = \["2026-12-25"\]'):
+    with pytest.raises(InputError, match=rf"{name}(:1)?: .*a date file has one date"):
         load_schedules(written(tmp_path, f'{HEAD}every = "1d"\n[[calendar]]\nname = "de"\nfile = "{name}"\n'))
+
+
+def test_a_date_file_may_be_a_plain_list(tmp_path):
+    path = written(
+        tmp_path, f'{HEAD}every = "1d"\n[[calendar]]\nname = "de"\ndates = ["2026-01-01"]\nfile = "de.txt"\n'
+    )
+    text = "\ufeff# year = 2026\r\n2026-10-03  # unity\r\n\r\n 2026-12-24..2026-12-26\r\n"
+    (tmp_path / "de.txt").write_bytes(text.encode())
+    assert load_schedules(path).calendars[0].dates == ("2026-01-01", "2026-10-03", "2026-12-24..2026-12-26")
+    (tmp_path / "de.txt").write_bytes(f"{text}2026-02-30".encode())
+    with pytest.raises(InputError, match=r"de\.txt:5: "):
+        load_schedules(path)
