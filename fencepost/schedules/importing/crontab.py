@@ -204,8 +204,6 @@ class _Crontab:
                 if self._defaults.system:
                     review.block("a system crontab has five time fields, but this line has more")
             timing = cron_time.supercronic_timing(entry.fields, review)
-        if start_hours and not entry.anacron_id:
-            review.note("START_HOURS_RANGE applies only to anacron jobs")
         jitter_s = min(DAY_S, timing.get("jitter_ms", 0) // 1000 + self._random_delay_s(review))
         if jitter_s:
             timing = {

@@ -72,6 +72,7 @@ def jobs(raw_jobs: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
     """
     check_limit(len(raw_jobs), MAX_JOBS, "jobs")
     by_parent: dict[str, list[Job]] = {}
+    names = {str(raw.get("name")) for raw in raw_jobs if isinstance(raw, dict)}
     for number, raw in enumerate(raw_jobs, 1):
         try:
             job = msgspec.convert(raw, _Job)
@@ -79,6 +80,8 @@ def jobs(raw_jobs: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
             name = raw.get("name") if isinstance(raw, dict) else None
             yield Rejected(f"job {name if isinstance(name, str) else number}", f"invalid dkron job: {error}")
             continue
+        for missing in (name for name in job.dependent_jobs or () if name not in names):
+            yield Rejected(f"job {missing}", f"it runs after {job.name}, but is not in this file; export both together")
         review = Review()
         for key, value in raw.items():
             if value and key not in _HARMLESS and key not in _Job.__struct_fields__:
@@ -126,8 +129,6 @@ def _review_settings(job: _Job, review: Review) -> None:
         review.note(f"runs only after scheduled runs of {job.parent_job}; dkron also ran it after manual ones")
     if job.parent_job and job.schedule:
         review.note(f"the schedule {job.schedule} is ignored because the job has a parent")
-    if job.dependent_jobs:
-        review.note(f"dependent_jobs must be imported from the same file: {', '.join(job.dependent_jobs)}")
     if job.owner_email:
         review.note(f"owner_email {job.owner_email} is not mailed; add a [[notify]] rule")
     if job.processors:

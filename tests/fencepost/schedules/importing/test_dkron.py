@@ -187,3 +187,7 @@ def test_a_manual_job_becomes_a_manual_schedule(tmp_path):
 
 def test_the_legacy_shell_field_is_ignored(tmp_path):
     assert job(tmp_path, config={"command": "echo a"}, shell=True).only().command.argv == ("echo", "a")
+
+
+def test_a_dependant_that_the_file_lacks_is_listed_as_not_imported(tmp_path):
+    assert "# job report\n# Not imported" in job(tmp_path, dependent_jobs=["report"]).job_comments()
