@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType
 
+from fencepost.runner.program_name import split_commands
 from fencepost.schedules.importing.background import COMMAND_OPTION, SHELL_RUNNERS
 from fencepost.schedules.importing.job import Review
-from fencepost.schedules.importing.program_name import split_commands
 from fencepost.worker.protocol.pipelines import has_pipeline, shell_line
 
 _ROUTINELY_FAILS: Final = re.compile(r"(?<![\w.=-])(?:head|yes|\w{0,3}grep)(?![\w./=-])")
