@@ -46,38 +46,30 @@ _OPTION: Final = re.compile(
 _URL_PASSWORD: Final = re.compile(r"(?P<before>://[^\s/:@]*+:)(?!\$)(?P<value>[^\s/@]++)(?=@)")
 _MYSQL_OPTION: Final = re.compile(rf"(?<!\S) (?P<before> -p ) (?P<value> {_LITERAL} )", re.VERBOSE)
 _MYSQL_PROGRAM: Final = re.compile(r"\b(?:mysql|mariadb)")
-# These span arguments, so they also match an argv that is joined with NUL.
+
+# The patterns of `_IN_ARGUMENTS` span arguments, so they match both a shell line and an argv that is joined with NUL.
 _GAP: Final = r"[\s\0]"
-_ARGUMENT: Final = r"""(?P<value> (?! \\?"?[$`] )
-    (?: (?<=\0) [^\0]++ | (?: '[^'\0]++' | "[^"\0]++" | \\. | [^\s\0;&|'"] )++ ) )"""
-_REST_OF_COMMAND: Final = r"""(?: \0[^\0]*+ | '[^']*+' | "[^"]*+" | \\. | [^;&|\n] )*+"""
-_CURL_USER: Final = rf"""(?<={_GAP}) (?: -[a-zA-Z]{{0,8}}?[uU] {_GAP}*+ | --(?:proxy-)?user (?: = | {_GAP}++ ) )"""
-_UP_TO_QUOTE: Final = r"""(?P<value> (?! \\?[$`] ) [^'"\0]++ (?<!\\) )"""
-_CURL: Final = rf"\bcurl\b {_REST_OF_COMMAND}"
-_HEADER: Final = r"""(?i) (?P<before> (?: \bauthorization | api-?key | \w-token ) : \ *+ (?: (?:bearer|basic|token) \ ++ )?+ )
-    (?P<value> (?! \\?[$`] ) [^\s\0'"\\]++ (?: \ [^\s\0'"\\]++ (?= [\0'"\\] | $ ) )? )"""
+_COMMAND: Final = r"""(?: \0[^\0]*+ | '[^']*+' | "[^"]*+" | \\. | [^;&|\n] )*+"""
+_CURL: Final = rf"\bcurl\b {_COMMAND}"
+_USER: Final = rf"(?<={_GAP}) (?: -[a-zA-Z]{{0,8}}?[uU] {_GAP}*+ | --(?:proxy-)?user (?: = | {_GAP}++ ) )"
+_WORD: Final = r"""(?: '[^'\0]++' | "[^"\0]++" | \\. | [^\s\0;&|'"] )++"""
+_ARGUMENT: Final = rf"(?: (?<=\0) | (?<=\0-p) ) [^\0]++ | {_WORD}"
+_HEADER: Final = r"""(?i: \bauthorization: (?: \ ++ [a-z]++ | bearer | basic | token ) \ ++
+                        | (?: \bauthorization | api-?key | \w-token ) : \ *+ )"""
 _IN_ARGUMENTS: Final = tuple(
-    (variable, re.compile(scope, re.VERBOSE), re.compile(secret, re.VERBOSE))
-    for variable, scope, secret in (
-        ("PASSWORD", _CURL, rf"""(?P<before> {_CURL_USER} (?<=\0) [^:\0]*+ : ) (?P<value> (?!\$) [^\0]++ )"""),
-        ("PASSWORD", _CURL, rf"""(?P<before> {_CURL_USER} ['"] [^:'"\0]*+ : ) {_UP_TO_QUOTE}"""),
-        ("PASSWORD", _CURL, rf"""(?P<before> {_CURL_USER} (?!\+) [^:\s\0'"]*+ : ) {_ARGUMENT}"""),
-        (
-            "TOKEN",
-            _CURL,
-            rf"""(?P<before> {_CURL_USER} ['"]? ) (?P<value> [\w-]++ ) (?= : (?: {_GAP} | $ | ['"]{_GAP} ) )""",
-        ),
-        ("TOKEN", r"(?s).+", _HEADER),
-        (
-            "SSHPASS",
-            rf"\bsshpass\b {_REST_OF_COMMAND}",
-            rf"(?P<before> sshpass (?: {_GAP}++ -v )? {_GAP}++ -p {_GAP}*+ ) {_ARGUMENT}",
-        ),
-        (
-            "REDISCLI_AUTH",
-            rf"\bredis-cli\b {_REST_OF_COMMAND}",
-            rf"(?P<before> {_GAP} (?: -a | --pass ) {_GAP}++ ) {_ARGUMENT}",
-        ),
+    (
+        variable,
+        re.compile(scope, re.VERBOSE),
+        re.compile(rf"""(?P<before> (?> {before} ) ) (?! \\?"?[$`] ) (?P<value> {value} )""", re.VERBOSE),
+    )
+    for variable, scope, before, value in (
+        ("PASSWORD", _CURL, rf"{_USER} (?<=\0) [^:\0]*+ :", r"[^\0]++"),
+        ("PASSWORD", _CURL, rf"""{_USER} \\?['"] [^:'"\0]*+ :""", r"""[^'"\0]+ (?<!\\)"""),
+        ("PASSWORD", _CURL, rf"""{_USER} (?!\+) [^:\s\0'"]*+ :""", _WORD),  # not `date -u +%H:%M`
+        ("TOKEN", _CURL, rf"""{_USER} ['"]?""", rf"""[\w-]++ (?= : ['"]? (?: {_GAP} | $ ) )"""),  # `-u KEY:`
+        ("TOKEN", r".+", _HEADER, r"""[^\s\0'"\\]++"""),
+        ("SSHPASS", r".+", rf"\bsshpass (?: {_GAP}++ -v )? {_GAP}++ -p {_GAP}*+", _ARGUMENT),
+        ("REDISCLI_AUTH", rf"\bredis-cli\b {_COMMAND}", rf"{_GAP} (?: -a | --pass ) {_GAP}++", _ARGUMENT),
     )
 )
 """The variable for a secret, the part of a command in which to look, and the secret's pattern there."""

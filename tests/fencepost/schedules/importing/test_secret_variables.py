@@ -187,6 +187,7 @@ IN_ARGUMENTS = [
     "curl -u admin:{} https://example.com",
     "curl 'https://example.com?a&b' -fsSu 'admin:a {}'",
     'curl --proxy-user "admin:{}" https://example.com',
+    'ssh example.com "curl -u \\"admin:{}\\" localhost"',
     "curl -uadmin:{} https://example.com",
     "curl -u admin:'{} b' https://example.com",
     "curl -u {}: https://example.com",
@@ -217,7 +218,7 @@ def test_a_secret_in_the_arguments_of_a_known_program_is_left_out(tmp_path, sour
         'curl -u "admin:$(cat /etc/a)" -H "Authorization: Bearer $(cat /etc/b)" https://example.com',
         "curl https://example.com && docker run -u 1000:1000 a",
         "sshpass -f /etc/a ssh -p 22 example.com",
-        "redis-cli save && rsync -a /a /b",
+        "/bin/redis-cli save && rsync -a /a /b",
     ],
 )
 def test_arguments_that_hold_no_secret_stay(tmp_path, command):
