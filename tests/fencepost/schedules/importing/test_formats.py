@@ -280,7 +280,7 @@ def test_the_bytes_of_a_comment_do_not_matter(tmp_path, capsys, form):
     assert '/Büro"]' in written(tmp_path, capsys, str(file))
 
 
-def test_a_directory_with_a_legacy_comment_keeps_its_commands(tmp_path, capsys):
+def test_a_directory_with_a_legacy_comment_keeps_its_commands(tmp_path):
     folder = tmp_path / "cron.d"
     folder.mkdir()
     (folder / "old").write_bytes(b"# f\xfcr\n0 1 * * * root /bin/old # f\xfcr\n0 1 * * * root /bin/lost '# f\xfcr'\n")
