@@ -112,14 +112,14 @@ def test_all_calendar_keys_load_into_the_request_body(tmp_path: Path) -> None:
         ('every = "1s"\n[[calendar]]\nname = "de"\nfile = ""', '8: calendar de: file: "" must be a relative path'),
         (f'every = "1s"\n[[calendar]]\nname = "de"\nfile = "{"x" * 5_000}"', "8: calendar de: file: "),
         ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "none.toml"', '8: calendar de: file: "none.toml" is not a file in'),
-        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "broken.toml"', "8: calendar de: file: "),
+        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "broken.toml"', "broken.toml:1: "),
     ],
 )  # fmt: skip
 def test_an_error_names_file_line_schedule_key_and_fix(tmp_path: Path, rest: str, words: str) -> None:
     path = written(tmp_path, HEAD + rest, broken="dates = [")
     with pytest.raises(InputError) as caught:
         load_schedules(path)
-    text = str(caught.value).removeprefix(f"{path}:")
+    text = str(caught.value).removeprefix(f"{path}:").removeprefix(f"{tmp_path}/")
     assert text.startswith(words), text
     assert text.isprintable()
     assert len(text) < 1_000
