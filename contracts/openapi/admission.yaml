@@ -858,8 +858,9 @@ components:
           - type: 'null'
           default: null
         user:
-          description: 'run as this user, with its groups and `HOME`, if the worker allows it. Default: the worker''s
-            `default_user`, or else the user that runs the worker.'
+          description: 'run as this user, with its groups and `HOME`, if the worker allows it. `@unprivileged` means
+            the default, unless that is root. Default: the worker''s `default_user`, or else the user that runs
+            the worker.'
           anyOf:
           - type: string
             maxLength: 64

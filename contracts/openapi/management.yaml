@@ -6364,8 +6364,9 @@ components:
           maximum: 9007199254740991
           default: null
         user:
-          description: 'run as this user, with its groups and `HOME`, if the worker allows it. Default: the worker''s
-            `default_user`, or else the user that runs the worker.'
+          description: 'run as this user, with its groups and `HOME`, if the worker allows it. `@unprivileged` means
+            the default, unless that is root. Default: the worker''s `default_user`, or else the user that runs
+            the worker.'
           type:
           - string
           - 'null'

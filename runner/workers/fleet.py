@@ -192,7 +192,7 @@ class Fleet:
         if user is not None and not allowed:
             fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
             if user == UNPRIVILEGED:
-                fix = "set `default_user` in a root worker's worker.toml, name another command.user, or upgrade a 0.12.0 worker"
+                fix = "it needs a worker of 0.13.0 or later that is not root or has `default_user`; to allow root, remove command.user"
             name = printable(user)
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
         undrained = self._undrained(allowed)

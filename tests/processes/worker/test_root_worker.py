@@ -5,6 +5,8 @@ import os
 
 import pytest
 
+from fencepost.schedules.importing.job import Defaults
+from tests.support.imported import run_import
 from tests.support.processes import Cluster, events, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch users")]
@@ -74,5 +76,26 @@ def test_a_default_user_keeps_unnamed_jobs_and_notifications_from_roots_files(tm
         assert cluster.cli("trigger", "test/isolated", "--wait").returncode == 0
         assert [each["why"].split()[0] for each in events(cluster, "worker", "runs_as_root")] == ["jobs", "Python"]
         assert doctor_notes(cluster) == ["Python"]
+    finally:
+        cluster.stop()
+
+
+def test_an_imported_pipeline_waits_for_a_default_user_and_fails_with_its_first_command(tmp_path):
+    cluster = Cluster(tmp_path, voters=1)
+    config = cluster.dir / "worker.toml"
+    imported = run_import(tmp_path, "@yearly /bin/sh -c 'id -un; exit 3' | cat\n", defaults=Defaults(namespace="test"))
+    name = f"test/{imported.only().name}"
+    try:
+        cluster.start_voters()
+        cluster.start("worker")
+        wait_for("an owner", cluster.owner)
+        cluster.apply(imported.text)
+        wait_for("the cause in status", lambda: "default_user" in cluster.cli("status").stdout)
+        cluster.processes["worker"].terminate()
+        cluster.processes["worker"].wait()
+        config.write_text('default_user = "nobody"\n' + config.read_text())
+        cluster.start("worker")
+        result = cluster.cli("trigger", name, "--wait")
+        assert (result.returncode, "nobody" in result.stdout) == (1, True)
     finally:
         cluster.stop()

@@ -116,7 +116,8 @@ def test_possible_user_column_needs_a_decision(tmp_path, rest):
 @pytest.mark.parametrize("rest", ["/usr/bin/php /srv/a.php", "php /srv/a.php", "cd /srv && a", "backup --all"])
 def test_program_is_not_taken_for_a_user(tmp_path, rest):
     assert run_import(tmp_path, f"@daily {rest}").only().command.argv[2] == rest
-    assert "user" not in run_import(tmp_path, f"@daily {rest}", defaults=Defaults(system=True)).draft()["command"]
+    draft = run_import(tmp_path, f"@daily {rest}", defaults=Defaults(system=True)).draft()
+    assert draft["command"]["user"] == "@unprivileged"
 
 
 @pytest.mark.parametrize(
