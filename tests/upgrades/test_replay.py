@@ -285,7 +285,7 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
         target = msgspec.json.decode(text, type=Target)
         assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
         extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on")
-        extensions += ("task.unset", "task.defaults", "task.base64_args")
+        extensions += ("task.unset", "task.defaults", "task.base64_args", "command.pipefail")
         used = {name for name in extensions if name.partition(".")[2] in text}
         assert extensions_of(target) == {IDEMPOTENT_EXTENSION, *used}
 

@@ -91,7 +91,7 @@ def for_older_release(call: TaskTarget) -> TaskTarget:
 
 def equivalent_digests(target: Target) -> list[str]:
     """Return a target's digest, and those under which earlier releases stored the same schedule's target."""
-    forms = [target, *_earlier_forms(target)] if isinstance(target, TaskTarget) else [target]
+    forms: list[Target] = [target, *_earlier_forms(target)] if isinstance(target, TaskTarget) else [target]
     if isinstance(target, CommandTarget) and target.pipefail:
         forms.append(replace(target, pipefail=UNSET))
     return list(dict.fromkeys(map(target_digest, forms)))

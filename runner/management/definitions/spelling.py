@@ -183,7 +183,8 @@ def _expand_shell(command: object, keys: Keys) -> object:
         case {"shell": _, "argv": _}:
             raise InvalidDefinition((*keys, "shell"), "specify either shell or argv, not both")
         case {"shell": str(line), **rest} if line.strip() and "\0" not in line:
-            return {"argv": [*SHELL, line], **({"pipefail": True} if has_pipeline(line) else {}), **rest}
+            default: dict[Any, object] = {"pipefail": True} if has_pipeline(line) else {}
+            return default | {"argv": [*SHELL, line], **rest}
         case {"shell": _}:
             raise InvalidDefinition((*keys, "shell"), 'expected a command line without NUL bytes, such as "a | b"')
         case {"argv": str()}:
