@@ -30,7 +30,14 @@ def pause_is_given_an_end():
     switch(driver, until_ms=4_000_000_000_000)
 
 
+def cancelled_job_is_submitted_again():
+    driver = webhook_checkpoint(spec())
+    driver.cancel(submit(driver).detail["run_id"])
+    submit(driver)
+
+
 SCENARIOS = {
+    cancelled_job_is_submitted_again: [()],
     pause_is_given_an_end: [()],
     unsorted_arguments_are_stored: [()],
     unsent_webhook_job_is_submitted_again: [()],

@@ -70,7 +70,11 @@ def charge_customers(run: fencepost.Run) -> None:
     for customer in Customer.objects.filter(subscribed_on__lte=day):
         run.raise_if_cancelled()
         payments.add_charge(customer.pk, day)
-    submit(Payment.objects.filter(day=day, state=State.WAITING))
+    try:
+        submit(Payment.objects.filter(day=day, state=State.WAITING))
+    except fencepost.BatchError as batch:
+        if not all(map(is_cancelled, batch.errors.values())):  # the sweep reports those
+            raise
 
 
 @fencepost.task("billing.report", idempotent=True, retry={"attempts": 5})
@@ -89,39 +93,46 @@ def build_report(report_id: int) -> None:
 def sweep() -> None:
     """Give every open row a job, and copy to the row what became of a job that did not succeed."""
     rows = [*Payment.objects.filter(state__in=OPEN), *Report.objects.filter(state="waiting")]
-    problems = []
+    problems, cancelled = [], set()
     try:
         jobs = submit(rows)
     except fencepost.BatchError as batch:  # one refused row must not block the rest
         jobs = batch.jobs
-        problems = [f"{reference}: {error}" for reference, error in batch.errors.items()]
+        cancelled = {reference for reference, error in batch.errors.items() if is_cancelled(error)}
+        problems = [f"{reference}: {error}" for reference, error in batch.errors.items() if reference not in cancelled]
 
     for row in rows:
         job = jobs.get(row.reference)
-        if job is None:
+        if job is None and row.reference not in cancelled:
             continue
+        job_state = job.state if job else "Cancelled"
         if isinstance(row, Report):
-            if job.state in UNSUCCESSFUL:
+            if job_state in UNSUCCESSFUL:
                 Report.objects.filter(pk=row.pk, state="waiting").update(state="failed")
-        elif job.state in UNSUCCESSFUL and (resolution := job.status().resolution):
+        elif job and job_state in UNSUCCESSFUL and (resolution := job.status().resolution):
             state = State.PAID if resolution.outcome == "done" else State.CANCELLED
             payments.record_decision(row, state, f"{resolution.by}: {resolution.because}")
-        elif problem := _find_problem(row, job):
+        elif problem := _find_problem(row, job_state):
             problems.append(f"{row}: {problem}")
     if problems:
         raise fencepost.PermanentError("\n".join(problems))
 
 
-def _find_problem(payment: Payment, job: fencepost.Job) -> str | None:
+def is_cancelled(error: Exception) -> bool:
+    """Return whether a submission was refused because its job was cancelled before it launched."""
+    return getattr(error, "code", None) == "job_cancelled"
+
+
+def _find_problem(payment: Payment, job_state: str) -> str | None:
     """Return advice for an open row whose job has finished but is not outstanding, so that nothing else reports it."""
-    if job.state not in ("Succeeded", "Cancelled"):
+    if job_state not in ("Succeeded", "Cancelled"):
         return None
     payment.refresh_from_db()  # the job may have finished after the sweep read the row
     if payment.state not in OPEN:
         return None
-    if job.state == "Succeeded" and payment.state == State.REJECTED:
+    if job_state == "Succeeded" and payment.state == State.REJECTED:
         return "it was rejected, but its job succeeded; rerun it with --succeeded, which sends nothing, and settle it"
-    if job.state == "Succeeded":
+    if job_state == "Succeeded":
         return "its job succeeded, but the database has lost that; correct the row from the provider's statement"
     if payment.state == State.SENT:
         return "its job was cancelled but may have paid; check the provider's statement before you resolve or rerun it"

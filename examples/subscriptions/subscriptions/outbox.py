@@ -60,7 +60,9 @@ async def sweep() -> None:
             jobs = await submit(client, rows)
         except fencepost.BatchError as batch:  # the other rows were submitted
             jobs = batch.jobs
-            problems = [f"{job_id}: {error}" for job_id, error in batch.errors.items()]
+            for job_id, error in batch.errors.items():
+                is_cancelled = getattr(error, "code", None) == "job_cancelled"
+                problems.append(f"{job_id}: {ADVICE['Cancelled'] if is_cancelled else error}")
         for row in rows:
             try:
                 if row.job_id in jobs and (problem := await _check(row, jobs[row.job_id])):

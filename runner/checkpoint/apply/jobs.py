@@ -34,7 +34,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.repeats import may_have_started
-from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import payloads, queries
 from fencepost.runner.checkpoint.tables.access import routine_events
@@ -60,6 +60,7 @@ A client's clock may be an hour ahead, and an idle owner advances cluster time o
 """
 MIN_PROTECTED_RETENTION_S: Final = 7 * 86_400
 OUTCOME_UNKNOWN: Final = "job_outcome_unknown"
+CANCELLED: Final = "job_cancelled"
 NO_SUCH_JOB: Final = "no_such_job"
 
 _START: Final = "UPDATE schedules SET job_due_ms = NULL, job_check_ms = ? WHERE schedule_id = ? AND job_due_ms <= ?"
@@ -77,12 +78,13 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 def submit(commit: Commit, op: SubmitJob) -> OpResult:
     """Store and audit a new job, with its run if it has no delay; or return the job that already has its ID.
 
-    An invalid or over-quota job is refused, as is an ID that is in use with another target or that a removed job has
-    used. A freeze delays the run.
+    An invalid or over-quota job is refused, as is an ID that is in use with another target, or that a cancelled or
+    removed job has used. A freeze delays the run.
     """
     if _may_have_found_removed_job(commit, op):
         return answer_stale_submission(commit, op)
-    if (repeat := _find_duplicate(commit, op.spec) or _refuse_used_id(commit, op.spec)) is not None:
+    repeat = _refuse_cancelled(commit, op.spec) or _find_duplicate(commit, op.spec) or _refuse_used_id(commit, op.spec)
+    if repeat is not None:
         return repeat
     trigger = op.spec.trigger if op.delay_ms is None else At((commit.now_ms + op.delay_ms,))
     target = target_bytes(op.spec.target)
@@ -303,7 +305,7 @@ def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
         return OpResult("refused", NO_SUCH_JOB)
     due_ms = op.at_ms if op.delay_ms is None else commit.now_ms + op.delay_ms
     violations = {
-        "job_cancelled": job.cancelled_ms is not None,
+        CANCELLED: job.cancelled_ms is not None,
         "job_already_due": not job.is_scheduled or job.due_ms <= commit.now_ms,
         "job_due_later": due_ms < job.due_ms,
         "out_of_range": due_ms > MAX_TIMESTAMP_MS,
@@ -412,6 +414,21 @@ def _may_have_been_done(commit: Commit, run: Run) -> bool:
     if deliveries.may_have_been_delivered(commit.tables, run):
         return True  # a restore may have lost its attempts
     return any(map(may_have_started, commit.cache.attempts(run.run_id)))
+
+
+def _refuse_cancelled(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
+    """Refuse the ID of a job that was cancelled before any launch. Returning that job would drop its replacement."""
+    if spec.full_name in commit.cache.unused.names or not commit.has(Feature.CANCELLED_JOB_IDS):
+        return None
+    job = job_rows.by_name(commit.cache.db, spec.namespace, spec.name)
+    if job is None or job.is_scheduled:
+        return None
+    run = commit.cache.run(job.run_id(commit.head.cluster_id))
+    if run is not None and (
+        run.state is not RunState.CANCELLED or is_resolved(run) or _may_have_been_done(commit, run)
+    ):
+        return None
+    return OpResult("refused", CANCELLED)
 
 
 def _refuse_used_id(commit: Commit, spec: ScheduleSpec) -> OpResult | None:

@@ -235,3 +235,5 @@ class Feature(Enum):
     """A schedule that does not set `required` is required while workers report that its task declares so."""
     LATE_STARTS = 13
     """Required work without a written catch-up window can start over an hour late, and its next occurrence then waits."""
+    CANCELLED_JOB_IDS = 13
+    """Submitting the ID of a cancelled job is refused if that job never launched and is not resolved."""

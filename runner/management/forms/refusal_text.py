@@ -100,7 +100,10 @@ _ADVICE: Final = {
     "is_delivery": Advice("the run is a webhook delivery", "send it again with {}", "fencepost redeliver"),
     "is_job": Advice("this is a one-off job, not a schedule", "see {}", "fencepost jobs"),
     "job_already_due": Advice("the job is already due, so it may have started", "see {}", "fencepost job show NS/ID"),
-    "job_cancelled": Advice("the job was cancelled", "submit it again with another id"),
+    "job_cancelled": Advice(
+        "the job with this id was cancelled before it started",
+        "submit the work with another id or, if the job has a run, resolve or rerun it",
+    ),
     "job_conflict": Advice(
         "a job with this id exists and has a different task, arguments, timeout or webhook",
         "it may be the same work, so compare it with {} before you submit anything again",

@@ -7,7 +7,7 @@ import pytest
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.explore.simulate.bank import accounts
 from tests.explore.simulate.bank.accounts import Bank
-from tests.explore.simulate.bank.plans import rerun_across_deployment
+from tests.explore.simulate.bank.plans import replaced_payment, rerun_across_deployment
 from tests.explore.simulate.jobs.plans import WORKERS
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.plan import Action, Plan
@@ -103,3 +103,10 @@ def test_a_bulk_rerun_after_a_deployment_of_false_pays_again_only_under_cluster_
     result = run_with_old_rules(Plan(0, "jobs", bank=True, actions=(submission, *deployment, rerun)), version)
     assert result.oracle.counts["bank: reruns that assume idempotence"] == 1
     assert [each.partition(":")[0] for each in result.violations] == expected
+
+
+@pytest.mark.parametrize(("version", "payments"), [(VERSION, 1), (12, 0)])
+def test_the_replacement_of_a_cancelled_payment_is_dropped_only_under_cluster_version_12(version, payments):
+    with logs_silenced():
+        result = run_plan(Plan(0, "jobs", bank=True, version=version, actions=(replaced_payment(5),)))
+    assert (result.oracle.counts["bank: effects under false"], len(result.violations)) == (payments, 1 - payments)

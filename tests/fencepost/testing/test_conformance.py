@@ -106,7 +106,8 @@ def test_a_repeated_submission_shows_the_existing_state_and_due_time(client, sho
     again = client.submit(call, namespace=space, id="a", delay=86_400)
     assert (again.state, datetime.fromisoformat(again.at)) == ("Scheduled", at)
     job.cancel()
-    assert client.submit(call, namespace=space, id="a").state == "Cancelled"
+    with pytest.raises(fencepost.Conflict):
+        client.submit(call, namespace=space, id="a")
     assert client.job("a", namespace=space).state is None
 
 

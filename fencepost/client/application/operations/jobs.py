@@ -94,7 +94,7 @@ class JobOperations(BaseOperations):
             key: the idempotency key of an earlier call to repeat.
 
         Raises:
-            Conflict: the `id` is in use with another task or other arguments.
+            Conflict: the `id` is in use with another task or other arguments, or its job was cancelled before it launched.
             TypeError: an argument has no JSON form, or is bytes, a dataclass or a model that the task declares but would
                 not receive equal. Nothing was submitted.
             ValueError: `idempotent` is True, but the task declares False.

@@ -55,6 +55,11 @@ class Bank:
             self.counts["bank: reruns that assume idempotence"] += 1
             self._assumed_harmless.add((occurrence, self._requests[occurrence]))
 
+    def check_not_dropped(self, name):
+        """Check work that an application was told is submitted, and that no person has cancelled since."""
+        if not any(payments for (payer, _), payments in self._payments.items() if payer == name):
+            self._report(f"a payment was accepted, but will never be made: {name}")
+
     def attested(self, occurrence):
         for payment in self._payments[occurrence]:
             payment.is_falsely_attested |= payment.end is None

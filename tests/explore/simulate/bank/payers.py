@@ -25,7 +25,7 @@ class Payers:
         self._payers, self._schedule_times, self._payments = {}, {}, {}
         self._current, self._current_at_backup = {}, {}  # each schedule's setting
         self._occurrences, self._closed = {}, {}  # by run ID; why an occurrence must not launch
-        self._runs = defaultdict(set)
+        self._runs, self._replacements = defaultdict(set), []
         self._suspects = {}  # by worker process, its latest launch of work that was killed twice in a row
 
     def payment_launched(self, execution):
@@ -92,6 +92,24 @@ class Payers:
         self._payers[name] = payer
         accepted, _ = await self._post("jobs", {"namespace": NAMESPACE, "id": name, **_settings(name, payer)})
         self.oracle.require(accepted, f"{name} was refused")
+
+    async def do_replace_payment(self, name, payer):
+        """Cancel a job that is not yet due, and submit it again. Like an application, believe the answer."""
+        self._payers[name] = payer
+        body = {"namespace": NAMESPACE, "id": name, **_settings(name, payer)}
+        await self._require("jobs", body | {"delay_ms": 600_000})
+        await self._require("jobs/cancel", {"namespace": NAMESPACE, "id": name})
+        accepted, reply = await self._post("jobs", body)
+        if not accepted:
+            self.oracle.counts[f"bank: replacements refused with {reply['code']}"] += 1
+            name = f"{name}-again"
+            await self.do_pay(name, payer)
+        self._replacements.append(name)
+
+    async def _check_replacements(self):
+        for name in self._replacements:
+            if (await self._job(name)).get("state") == "Cancelled":
+                self._bank.check_not_dropped(name)
 
     async def do_pay_on_schedule(self, name, payer):
         self._payers[name] = payer

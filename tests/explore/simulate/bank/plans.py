@@ -76,6 +76,8 @@ def with_payments(plan):
     _list_lost_replies(Random(f"{plan.seed} lists"), added)
     if random.random() < P_CRASHING_TASK:
         added += crashing_batch(random.randrange(1, LENGTH_S))
+    if version is None:  # cluster version 12 accepts the replacement, and drops it
+        added.append(replaced_payment(random.randrange(1, LENGTH_S)))
     actions = sorted((*plan.actions, *added), key=lambda action: action.at_s)
     return replace(plan, bank=True, version=version, actions=tuple(actions))
 
@@ -89,6 +91,12 @@ def _list_lost_replies(random, actions):
         return
     for _, payer in (each.args for each in actions if each.kind in _KINDS_OF_PAYER):
         payer["lists_lost_reply"] = random.random() < 0.5
+
+
+def replaced_payment(at_s):
+    """Return an operator's cancellation of a payment, followed by its submission under the same ID."""
+    payer = _payer(Random(0)) | {"kind": "async", "idempotent": False, "script": [list(PAYS)]}
+    return Action(at_s, "replace_payment", ("renewal", payer | dict.fromkeys(("timeout_s", "on_unknown"))))
 
 
 def rerun_across_deployment(at_s):

@@ -131,6 +131,10 @@ class Oracle:
         elif outcome == "job_id_used":
             is_protected = job_id in self._protected_ids and asked["retention_s"] >= PROTECTING_RETENTION_S
             self.require(is_free and is_protected, f"{job_id} was refused as used without cause")
+        elif outcome == "job_cancelled":
+            is_unlaunched = known is not None and known.cancelled and not (known.launches and not known.in_doubt)
+            self.require(is_unlaunched, f"{job_id} was refused as cancelled without cause")
+            self.require((job_id, token, first_try_s) not in self._created, f"{job_id} was refused to its own key")
         elif outcome == "created":
             self.require(is_free, f"{job_id} was forgotten too early")
             self._check_reuse(job_id, known, asked)

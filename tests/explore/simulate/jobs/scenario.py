@@ -73,6 +73,7 @@ class JobScenario(Payers, Deployment):
         await asyncio.sleep(5)  # for the report of work that has just finished
         await self._inspect()
         self.oracle.check_all_confirmed()
+        await self._check_replacements()
         for job_id in self.oracle.jobs:
             shown = await self._job(job_id)
             self.oracle.check_final_state(job_id, shown)

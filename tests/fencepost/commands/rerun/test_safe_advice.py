@@ -601,7 +601,8 @@ async def test_an_attestation_prints_reruns_that_run_every_job_and_each_has_a_ca
 
 def test_the_python_client_logs_the_resubmission_of_a_failed_job(caplog):
     with fencepost.testing.Client() as client:
-        client.submit("charge", namespace="shop", id="order-1", delay=3_600).cancel()
+        run_id = client.submit("charge", namespace="shop", id="order-1").cancel().run_id
+        client.resolve(run_id, "not_needed", because="the order was withdrawn")
         again = client.submit(
             "charge", namespace="shop", id="order-1", delay=3_600
         )  # pytest turns a Python warning into an error

@@ -145,7 +145,7 @@ def test_cancelled_job_never_starts_and_keeps_its_id(driver):
     assert [cancel(driver).detail["state"] for _ in range(2)] == ["Cancelled"] * 2
     driver.now_ms = 5_000
     driver.do(StartJobs((op.spec.schedule_id,)))
-    assert (submit(driver).detail["state"], job(driver).run_id) == ("Cancelled", None)
+    assert (submit(driver).reason, job(driver).run_id) == ("job_cancelled", None)
 
 
 def test_cancel_of_a_due_job_denies_its_permit(driver):
@@ -233,7 +233,8 @@ def test_retention_counts_from_the_finish_and_leaves_no_rows(driver, cancelled):
     cancel(driver) if cancelled else driver.finish(launch(driver))
     turn(driver, HOUR_MS + 999)
     driver.do(PruneJobs(DAY_MS, 10))
-    assert not submit(driver).detail["created"]
+    again = submit(driver)
+    assert again.reason == "job_cancelled" if cancelled else not again.detail["created"]
     turn(driver, HOUR_MS + 1_000)
     assert driver.do(op).again, "a retry is not a fresh submission"
     assert usage() == before

@@ -151,7 +151,7 @@ async def test_a_deposed_owner_does_not_answer(shop, loses):
 async def test_the_answer_includes_what_was_committed_before_the_confirmation(shop):
     await shop.submit(DELAYED)
     shop.voter.node.read_barrier = shop.cancel
-    assert (await shop.reply(DELAYED))["state"] == "Cancelled"
+    assert await shop.submit(DELAYED) == "job_cancelled"
 
 
 async def test_a_new_job_waits_for_no_confirmation(shop):
