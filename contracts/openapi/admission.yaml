@@ -803,7 +803,7 @@ components:
           description: for a task, whether a failure would use up the run's attempts. It affects only messages.
           type: boolean
         idempotent:
-          description: the run's effective setting, if it has one. It affects only messages.
+          description: the run's effective setting, if it has one. It affects messages and the timing of a shutdown.
           type: boolean
         utc_offset_s:
           description: of the schedule's time zone at `scheduled_for`, if the cluster knows it.

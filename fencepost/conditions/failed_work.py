@@ -260,6 +260,9 @@ def _recovery_step(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Mess
         return Message(f"{caution} For the errors and cautions, ", preview, ".")
     bulk = bulk.offered(Mark(status.generation, status.revision))
     rerun = Link(f"run `{bulk.command}`", "rerun these jobs", page)
+    if all(each.only_postponed for each in jobs):
+        cause = "The latest only raised `RetryLater`, until it had no `attempts` left."
+        return Message(f"{cause} The rerun's preview counts any with effects. Once the cause is fixed, ", rerun, ".")
     return Message("Some may have had effects; the rerun's preview counts them. Once the cause is fixed, ", rerun, ".")
 
 

@@ -13,6 +13,7 @@ from fencepost.errors import InputError
 from fencepost.process.worker.green_threads import LATE_PATCH_FIX, has_patched_threads
 from fencepost.worker import deferred_imports
 from fencepost.worker.engine.python_tasks.signature import Signature, signatures
+from fencepost.worker.errors import port_fix
 from fencepost.worker.task import registered
 from fencepost.worker.task_logger import task_logger
 
@@ -37,7 +38,7 @@ class ImportFailure(InputError):
         headline, _, details = str(error).partition("\n")
         if modules and not isinstance(error, SyntaxError):  # which names its own line
             headline += f" ({Path(modules[-1].filename).name}, line {modules[-1].lineno})"
-        super().__init__(f"{subject} cannot be imported: {type(error).__name__}: {headline}{fix}")
+        super().__init__(f"{subject} cannot be imported: {type(error).__name__}: {headline}{fix or port_fix(error)}")
         self._traceback = "".join(report.format()).splitlines() if report.stack or details else []
 
     @property

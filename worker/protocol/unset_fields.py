@@ -76,7 +76,7 @@ def with_all_fields(value: Any, unset: object) -> Any:  # noqa: ANN401 - JSON
 
 
 def contains_null(value: object) -> bool:
-    """Return whether JSON has a null at any depth, which a schedule's `args` cannot hold."""
+    """Return whether JSON has a null at any depth. A schedule's `args` omit an unset field that has one."""
     if isinstance(value, dict):
         value = [*value.values()]
     return any(map(contains_null, value)) if isinstance(value, list) else value is None

@@ -94,6 +94,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         is_outstanding: the latest is outstanding.
         is_by_default: the latest is required only by default.
         needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
+        only_postponed: every launch of the latest raised `RetryLater`.
         restored: how many of `count` a restore left without a result. They may never have started.
         job_id: of the latest, which the remaining fields describe too.
         stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
@@ -120,6 +121,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     is_under_review: bool = False
     is_outstanding: bool = False
     needs_single_rerun: bool = False
+    only_postponed: bool = False
     is_by_default: bool = False
     restored: int = 0
     job_id: str | None = None

@@ -82,7 +82,7 @@ def _check_duration(key: str, seconds: int) -> None:
 def _checked_target(body: JobBody) -> TaskTarget | WebhookTarget:
     """Return the job's only target in its stored form, or raise `InvalidDefinition`."""
     if body.call is not None and body.webhook is None:
-        check_call(body.call, allow_null=True)
+        check_call(body.call)
         return body.call
     if body.webhook is not None and body.call is None:
         return checked_webhook(body.webhook)

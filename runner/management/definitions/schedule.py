@@ -203,10 +203,10 @@ def _check_timeout(kind: str, timeout_ms: int | None) -> None:
         raise InvalidDefinition((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MAX_INTEGER}")
 
 
-def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
+def check_call(call: TaskTarget) -> None:
     """Raise InvalidDefinition for an excessive timeout or unstorable arguments. The task's signature is not checked."""
     _check_timeout("call", call.timeout_ms)
-    _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=allow_null)
+    _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=True)
     if call.unset is not msgspec.UNSET:
         _check_argument(call.unset, MAX_ARGUMENT_DEPTH, ("call", "unset"))
         if not all(is_valid_leaf(leaf) for _, leaf in leaves(call.unset)):
@@ -255,7 +255,7 @@ def _check_argument(
         for each in value.values() if isinstance(value, dict) else value:
             _check_argument(each, depth_left - 1, keys, allow_null=allow_null)
     elif value is None and not allow_null:
-        raise InvalidDefinition(keys, "null cannot be written in a schedule file; omit that argument")
+        raise InvalidDefinition(keys, "null is not allowed here; omit that key")
     elif isinstance(value, int) and not -(2**63) <= value < 2**64:
         raise InvalidDefinition(keys, "an integer exceeds 64 bits; pass it as a string")
     elif isinstance(value, float) and not math.isfinite(value):

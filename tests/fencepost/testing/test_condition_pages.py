@@ -87,3 +87,15 @@ def test_the_example_in_the_manual_passes():
     client = fencepost.testing.Client()
     exec(example, {"client": client})
     assert len(client.webhooks) == 1
+
+
+@pytest.mark.parametrize("first_error", [fencepost.RetryLater(1), OSError()], ids=["RetryLater", "OSError"])
+def test_a_page_suggests_effects_only_if_an_attempt_did_more_than_postpone_itself(client, first_error):
+    @fencepost.task("mail", idempotent=True, retry={"attempts": 2})
+    def mail(run: fencepost.Run):
+        raise first_error if run.attempt == 1 else fencepost.RetryLater(1)
+
+    client.submit_many({str(n): fencepost.call(mail) for n in range(10)}, namespace="hr", required=False)
+    client.advance("20m")
+    (page,) = pages(client)
+    assert ("had effects" in page) is isinstance(first_error, OSError)

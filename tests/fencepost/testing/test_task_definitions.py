@@ -1,6 +1,7 @@
 """Definitions of tasks that would not do what they appear to: decorator order, names, `retry_on` and `**kwargs`."""
 
 import runpy
+import socket
 import sys
 from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
@@ -307,3 +308,26 @@ def test_the_advice_for_a_decorator_that_submits_its_task_works(client, load):
 def test_the_refusal_of_a_leading_underscore_gives_that_rule():
     with pytest.raises(ValueError, match="beginning and ending with a letter or digit"):
         fencepost.task("_load_icon")
+
+
+def test_a_schedule_passes_none_to_its_task(client):
+    received = []
+
+    @fencepost.task("note")
+    def note(user: int | None, tags: dict):
+        received.append((user, tags))
+
+    client.put_schedule("shop/note", task=fencepost.call(note, None, {"by": None}), every=60)
+    client.advance(60)
+    assert received == [(None, {"by": None})]
+
+
+def test_a_port_that_is_opened_at_import_gets_the_advice_of_a_lifespan(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    with socket.create_server(("127.0.0.1", 0)) as workers_port:
+        (tmp_path / "metrics_at_import.py").write_text(
+            f"import socket\nsocket.create_server({workers_port.getsockname()})"
+        )
+        assert main(["validate", "--tasks", "metrics_at_import"]) == 2
+    assert "fencepost.lifespan" in capsys.readouterr().err

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, override
 from fencepost.error_digest import MAX_WHOLE_BYTES, find_identifiers, truncation_note
 from fencepost.worker.engine.python_tasks import task_log
 from fencepost.worker.engine.python_tasks.short_traceback import short_traceback
+from fencepost.worker.errors import port_fix
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     PermanentError,
@@ -156,6 +157,8 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
     if any(each in summary for each in _NEEDS_MAIN_THREAD) and run.task not in isolated_modules():
         evidence += '; a worker calls tasks in other threads, so give this one isolation="process"'
+    if not called and (fix := port_fix(fault)):
+        evidence += fix
     is_failure = not request.is_set or bool(request.fails_for)
     members = _members(fault)
     permanent = any(issubclass(type(each), PermanentError) for each in members)

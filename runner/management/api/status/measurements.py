@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.states.evidence import exception_class, reports_of
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.repeats import may_have_started
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs import job_rows, used_ids
 from fencepost.runner.checkpoint.tables.outstanding import resolved
@@ -41,6 +42,7 @@ from fencepost.runner.management.forms.leftover_work import describe_leftovers
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
+from fencepost.worker.protocol import EXPLICIT
 from fencepost.worker.protocol.leftover_work import HELPERS
 
 REUSE_S_PER_ROW: Final = 0.000_3
@@ -108,6 +110,7 @@ def unsuccessful_job_forms(
                 is_under_review=is_under_review(attempts, now_ms),
                 is_outstanding=run is not None and is_outstanding(run),
                 needs_single_rerun=run is not None and needs_single_rerun(commit, run),
+                only_postponed={each.retry_request for each in attempts if may_have_started(each)} == {EXPLICIT},
                 is_by_default=job is not None and job.spec.is_required_by_default,
                 has_more=each.has_more,
                 restored=each.restored,
