@@ -15,7 +15,7 @@ from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.errors import ConfigError
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
-from fencepost.client.application.unit_tests import current_test_cluster, warn_in_test_task
+from fencepost.client.application.unit_tests import current_test_cluster, refuse_in_test_task
 from fencepost.cluster.errors import Unfit
 from fencepost.config.address import BadAddress, parse_base_url
 from fencepost.config.client_file import (
@@ -65,7 +65,7 @@ class BaseClient[Pool](ABC):
             raise ConfigError("timeout must be positive")
         self._config = ClientConfig(management_urls=bases, token=_token_bytes(token), tls=tls)
         retrier = Retrier(bases, timeout_s, time.monotonic, secrets.SystemRandom().uniform, self._create_queues())
-        retrier.before_change = partial(warn_in_test_task, bases)
+        retrier.before_change = partial(refuse_in_test_task, bases)
         self._operations = Operations(retrier)
         self._pool = self._create_pool()
 

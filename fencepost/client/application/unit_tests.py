@@ -2,7 +2,6 @@
 
 import os
 import threading
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -73,12 +72,10 @@ def _possible_clusters() -> set[InMemoryCluster]:
     return running  # a helper that an earlier test's task started now works for a later test
 
 
-def warn_in_test_task(urls: Sequence[str]) -> None:
-    """Warn if a unit test's task is about to change the real cluster at `urls`."""
+def refuse_in_test_task(urls: Sequence[str]) -> None:
+    """Raise `ConfigError` if a unit test's task is about to change the real cluster at `urls`."""
     if _possible_clusters():
-        warnings.warn(
-            f"a task that fencepost.testing runs is changing the real cluster at {', '.join(urls)}; call from_env()"
-            " inside the task to get the test's cluster, or patch this client",
-            RuntimeWarning,
-            stacklevel=1,
+        raise ConfigError(
+            f"a task that fencepost.testing runs may not change the real cluster at {', '.join(urls)}; call from_env()"
+            " inside the task to get the test's cluster, or patch this client"
         )

@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 import threading
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import cache
@@ -133,13 +134,12 @@ def test_an_applications_subclass_keeps_its_methods_and_attributes():
 
 
 @pytest.mark.parametrize("kind", [fencepost.Client, fencepost.AsyncClient])
-def test_a_client_made_earlier_warns_before_it_changes_the_real_cluster(real, kind):
+def test_a_client_made_earlier_cannot_change_the_real_cluster(real, kind):
     client = kind.from_env()
     define_parent(lambda: client, is_async=kind in ASYNC)
-    assert (run_test(), real.requests) == ({"parent": "Failed"}, []), "warnings are errors in this suite"
-    with pytest.warns(RuntimeWarning, match=f"changing the real cluster at {real.url}"):
-        assert run_test(testing.AsyncClient) == {"parent": "Succeeded"}
-    assert len(real.requests) == 1
+    assert (run_test(), real.requests) == ({"parent": "Failed"}, [])
+    with warnings.catch_warnings(action="ignore"):  # they are errors in this suite
+        assert (run_test(testing.AsyncClient), real.requests) == ({"parent": "Failed"}, [])
 
 
 def test_outside_tasks_the_environment_applies_without_a_warning(real):
