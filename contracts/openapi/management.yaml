@@ -13016,6 +13016,7 @@ components:
       - is_under_review
       - is_outstanding
       - needs_single_rerun
+      - only_postponed
       - is_by_default
       - restored
       - job_id
@@ -13082,6 +13083,9 @@ components:
           type: boolean
         needs_single_rerun:
           description: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
+          type: boolean
+        only_postponed:
+          description: every launch of the latest raised `RetryLater`.
           type: boolean
         is_by_default:
           description: the latest is required only by default.
