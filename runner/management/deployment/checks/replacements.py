@@ -86,7 +86,9 @@ def _find_pairs(op: Apply, plan: Deployment) -> Iterator[_Pair]:
     for index, spec in enumerate(op.schedules):
         if not (spec.is_rule or plan.live_row(spec) or spec.full_name in plan.replaced):
             source = source_of(op, index)
-            arriving[spec.namespace, program_of(default_target(spec))].append((spec, source and source.set_name))
+            arriving[spec.namespace, program_of(default_target(spec))].append(
+                (spec, source.set_name if source else None)
+            )
     if not arriving:
         return
     replaced_ids = {row.schedule_id for row in plan.replaced.values()}
@@ -98,7 +100,7 @@ def _find_pairs(op: Apply, plan: Deployment) -> Iterator[_Pair]:
         rows = leaving[key]
         if len(arrivals) * len(rows) > _MAX_PAIRS_PER_TASK:
             continue
-        within_source = Counter(source for (_, source), old in product(arrivals, rows) if old.set_name == source)
-        for (new, source), old in product(arrivals, rows):
+        within_set = Counter(set_name for (_, set_name), old in product(arrivals, rows) if old.set_name == set_name)
+        for (new, set_name), old in product(arrivals, rows):
             if is_not_idempotent(new) or is_not_idempotent(old.spec):
-                yield _Pair(new, old, is_sole=old.set_name == source and within_source[source] == 1)
+                yield _Pair(new, old, is_sole=old.set_name == set_name and within_set[set_name] == 1)
