@@ -11368,12 +11368,6 @@ components:
         held:
           description: none of its runs starts until it is enabled.
           type: boolean
-        replaced_until:
-          description: the end that the pause had before, or null if it had none; omitted unless this changed that
-            end.
-          type:
-          - string
-          - 'null'
         skipped:
           description: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted
             if none.
@@ -11389,6 +11383,12 @@ components:
           type: array
           items:
             type: string
+        replaced_until:
+          description: the end that the pause had before, or null if it had none; omitted unless this changed that
+            end.
+          type:
+          - string
+          - 'null'
     SecretName:
       description: A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never
         stored or shown.

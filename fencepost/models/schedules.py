@@ -397,10 +397,10 @@ class ScheduleSwitched(Decided):
     until: str | UnsetType = UNSET
     pending_runs: int | UnsetType = UNSET
     held: bool | UnsetType = UNSET
-    replaced_until: str | UnsetType | None = UNSET
     skipped: SkippedMeanwhile | UnsetType = UNSET
     notes: list[str] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
+    replaced_until: str | UnsetType | None = UNSET
 
 
 class ScheduleDeleted(Decided):
