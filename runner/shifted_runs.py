@@ -1,4 +1,4 @@
-"""The time to which `shift` has moved a run, as jobs and responses give it."""
+"""The time to which `shift` has moved a run, as responses give it."""
 
 from msgspec import UNSET, UnsetType
 

@@ -16,14 +16,13 @@ from fencepost.runner.checkpoint.apply.runs.admission import binding_of
 from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent, history_of
 from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
-from fencepost.runner.checkpoint.states.once import named_ms
+from fencepost.runner.checkpoint.states.once import received_times_ms
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs.open_attempts import WorkerAttempts
 from fencepost.runner.owner.local_times import fixed_offset_s, shifted_offset_s
 from fencepost.runner.ports import CheckpointCache
-from fencepost.runner.shifted_runs import shifted_to
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.runner.workers.registry import PollItem
 from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, Held, OutputWanted, PollReply, Stop, Target, TaskTarget
@@ -223,8 +222,7 @@ def build_claim(
     """Build the message that assigns an attempt to its worker, with its target; None if that is corrupt."""
     run = memory.run(db, attempt.run_id)
     assert run is not None, "an attempt without its run"
-    at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else named_ms(run) or run.triggered_ms
-    assert at_ms is not None, f"run {run.run_id} is neither planned nor triggered"
+    at_ms, moved_ms = received_times_ms(run)
     if (target := target or _derived_target(db, run, attempt)) is None:
         return None
     name = endpoint_of(target)
@@ -249,7 +247,7 @@ def build_claim(
         is_last_attempt=is_last,
         idempotent=_idempotent_for_claim(db, memory, run),
         utc_offset_s=UNSET if offset_s is None else offset_s,
-        shifted_to=shifted_to(run),
+        shifted_to=UNSET if moved_ms == at_ms else ids.format_timestamp(moved_ms),
         shifted_offset_s=UNSET if moved_offset_s is None else moved_offset_s,
     )
 

@@ -15,6 +15,7 @@ from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.pinned_zone import decode_pin, offset_before_midnight_gap_s, zone_offset_s
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.once import received_times_ms
 from fencepost.runner.checkpoint.states.zone_history import ZonePeriod, current_period, former_periods
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
@@ -63,10 +64,11 @@ def run_offset_s(db: sqlite3.Connection, schedule: Schedule, run: Run) -> int | 
 
 def shifted_offset_s(db: sqlite3.Connection, memory: CheckpointCache, run: Run) -> int | None:
     """Return the UTC offset at a run's moved time, in the zone of its local time; None if unmoved or unknown."""
-    if run.scheduled_for_ms is None or run.moved_ms is None or run.moved_ms == run.scheduled_for_ms:
+    at_ms, moved_ms = received_times_ms(run)
+    if moved_ms == at_ms:
         return None
     (schedule,) = memory.schedules(db, (run.schedule_id,))
-    search = _Search(db, run.scheduled_for_ms, run.created_ms, is_manual=False, moved_ms=run.moved_ms)
+    search = _Search(db, at_ms, run.created_ms, is_manual=False, moved_ms=moved_ms)
     return search.in_schedule(schedule).seconds
 
 

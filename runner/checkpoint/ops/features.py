@@ -233,6 +233,8 @@ class Feature(Enum):
     """A schedule stores when a person paused it without an end, and a `disable` reports the end that it replaced."""
     REQUIRED_BY_TASK = 13
     """A schedule that does not set `required` is required while workers report that its task declares so."""
+    SHIFTED_TRIGGERS = 13
+    """The manual run of a named period stores the time to which `shift` moves its occurrence."""
     LATE_STARTS = 13
     """Required work without a written catch-up window can start over an hour late, and its next occurrence then waits."""
     CANCELLED_JOB_IDS = 13

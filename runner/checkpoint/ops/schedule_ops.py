@@ -264,11 +264,13 @@ class NamedOccurrence(Struct, frozen=True):
     Attributes:
         at_ms: its scheduled time, which the job receives.
         schedule_revision: the definition that the owner read; refused if it has changed.
+        moved_ms: the time to which `shift` moves it, if that differs. The job receives it too.
     """
 
     at_ms: int
     utc_offset_s: int
     schedule_revision: int
+    moved_ms: int | UnsetType = UNSET
 
 
 class Trigger(Struct, frozen=True, tag="trigger"):

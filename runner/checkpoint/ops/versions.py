@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ExtendDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, RequireByTask, SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, SetEnabled
 from fencepost.runner.schedule_spec import CatchUp, Missed, ScheduleSpec
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
@@ -17,6 +17,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (SetEnabled, "is_withdrawal"): Feature.OPEN_PAUSES,
     RequireByTask: Feature.REQUIRED_BY_TASK,
     (ScheduleSpec, "required_by_task"): Feature.REQUIRED_BY_TASK,
+    (NamedOccurrence, "moved_ms"): Feature.SHIFTED_TRIGGERS,
     (CatchUp, "is_default"): Feature.LATE_STARTS,
     (Materialise, "last_deadline_ms"): Feature.LATE_STARTS,
     ExtendDeadlines: Feature.LATE_STARTS,

@@ -10,6 +10,7 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from fencepost.models.once import Once, Per
+from fencepost.runner.checkpoint.ops.schedule_ops import NamedOccurrence
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
@@ -65,6 +66,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
         is_not_needed: it is settled only because its period is resolved as not needed.
         replaces_ms: see `Trigger`. The run's permit copies it to its records.
         named_ms: for a manual run of a named period, the scheduled time that its job receives.
+        named_moved_ms: the time to which `shift` moved that occurrence when the run was triggered, if that differs.
     """
 
     day: date
@@ -82,6 +84,7 @@ class Stamp(Struct, frozen=True, omit_defaults=True):
     is_not_needed: bool = False
     replaces_ms: int | None = None
     named_ms: int | None = None
+    named_moved_ms: int | None = None
 
     @property
     def once(self) -> Once:
@@ -285,6 +288,16 @@ def named_ms(run: Run) -> int | None:
     return None if stamp is None else stamp.named_ms
 
 
+def received_times_ms(run: Run) -> tuple[int, int]:
+    """Return the scheduled time and the shifted time that a run's job receives. They are equal unless `shift` applies."""
+    if run.scheduled_for_ms is not None:
+        return run.scheduled_for_ms, run.moved_ms or run.scheduled_for_ms
+    if (stamp := stamp_of(run)) is not None and stamp.named_ms is not None:
+        return stamp.named_ms, stamp.named_moved_ms or stamp.named_ms
+    assert run.triggered_ms is not None, f"run {run.run_id} is neither planned nor triggered"
+    return run.triggered_ms, run.triggered_ms
+
+
 def encode(value: Stamp | History) -> str:
     return _encoder.encode(value).decode()
 
@@ -305,10 +318,11 @@ def with_replaced_time(run: Run, at_ms: int) -> Run:
     return run if stamp is None else with_stamp(run, replace(stamp, replaces_ms=at_ms))
 
 
-def with_named_time(run: Run, once: Once, at_ms: int, utc_offset_s: int) -> Run:
+def with_named_time(run: Run, once: Once, named: NamedOccurrence) -> Run:
     """Return a new manual run with the time of a named period's occurrence. No later edit can change its local date."""
-    stamp = Stamp(local_date(at_ms, utc_offset_s), (once,), created_under=once, named_ms=at_ms)
-    return with_stamp(replace(run, utc_offset_s=utc_offset_s), stamp)
+    day = local_date(named.at_ms, named.utc_offset_s)
+    stamp = Stamp(day, (once,), created_under=once, named_ms=named.at_ms, named_moved_ms=named.moved_ms or None)
+    return with_stamp(replace(run, utc_offset_s=named.utc_offset_s), stamp)
 
 
 def with_check(stamp: Stamp, once: Once) -> Stamp:

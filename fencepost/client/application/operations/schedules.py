@@ -222,7 +222,8 @@ class ScheduleOperations(BaseOperations):
             period: such as `"2027-05"`. It can be any period up to the next one that has an occurrence.
 
         Raises:
-            Refused: a run of the period is unfinished, or the period is too far ahead.
+            Refused: a run of the period is unfinished, the period is out of range, or it is paid and `outcome` is
+                `not_needed`.
         """
         check_resolution(outcome, because)
         body = ResolvePeriodBody(*split_name(schedule), period, outcome)

@@ -312,7 +312,7 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     )
     run = manual_run(commit, schedule, key, placement)
     if op.occurrence and schedule.spec.once:
-        run = with_named_time(run, schedule.spec.once, op.occurrence.at_ms, op.occurrence.utc_offset_s)
+        run = with_named_time(run, schedule.spec.once, op.occurrence)
     holder = blocking_run(commit, schedule.schedule_id) if decision.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
     # A run with other parameters, such as a test, replaces nothing.

@@ -1,9 +1,14 @@
-"""Reads the period that a request names, and refuses one that is too far ahead."""
+"""Reads the period that a request names, and refuses one that is too far ahead or too early."""
+
+from datetime import date
 
 from fencepost.models.once import PERIOD_OUT_OF_RANGE
 from fencepost.models.periods import parse_period, period_argument
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.once import history_of
+from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.local_dates import Dates
 from fencepost.runner.management.advice.once.trigger_period import TriggerPeriod
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.rerun.backfill import unprocessable
@@ -34,3 +39,21 @@ def check_not_too_far(period: TriggerPeriod) -> None:
         limit = period_argument(period.once.per, latest)
         advice = Advice(f"{period.name} is too far ahead; the latest period that you can name now is {limit}")
         raise refusal_problem(PERIOD_OUT_OF_RANGE, advice=advice)
+
+
+def check_not_too_early(period: TriggerPeriod) -> None:
+    """Refuse a period that ended before the first one of its `id`. In January, last year is the usual slip."""
+    schedule, history = period.schedule, history_of(period.schedule)
+    assert history is not None, "it is stored with `once`"
+    if period.dates.last >= min(period.date_of_time(history.since_ms), period.current.dates.first):
+        return
+    # The `id` may be older than this declaration, or may have adopted earlier runs.
+    until_then = Dates(date.min, period.dates.last)
+    if period_records.has_any(period.commit.tables, schedule.spec.namespace, period.once.id, until_then):
+        return
+    problem = (
+        f"{period.name} ended before the first period of {schedule.spec.qualified_name}, and has nothing to resolve"
+    )
+    raise refusal_problem(
+        PERIOD_OUT_OF_RANGE, advice=Advice(f"{problem}; the current period is {period.current.argument}")
+    )

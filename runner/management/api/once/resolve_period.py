@@ -9,10 +9,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.models.once import PERIOD_HELD
 from fencepost.models.outstanding.resolutions import DONE, UNDO, ResolvePeriodBody
 from fencepost.models.periods import parse_period
-from fencepost.runner.checkpoint.apply.once.holders import holding_of
-from fencepost.runner.checkpoint.apply.once.resolve_period import check_period
+from fencepost.runner.checkpoint.apply.once.holders import holding_of, work_of_occurrence
+from fencepost.runner.checkpoint.apply.once.resolve_period import PeriodSelection, check_period
 from fencepost.runner.checkpoint.apply.schedules.schedule_changes import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
@@ -26,7 +27,7 @@ from fencepost.runner.management.advice.once.period_holders import describe_hold
 from fencepost.runner.management.advice.once.trigger_period import TriggerPeriod
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.dry_run import dry_run
-from fencepost.runner.management.api.once.named_period import check_not_too_far, read_period
+from fencepost.runner.management.api.once.named_period import check_not_too_early, check_not_too_far, read_period
 from fencepost.runner.management.api.outstanding.resolve_range import change_with_advice, locate_cuts
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
@@ -89,7 +90,25 @@ def _prepare(
     op = replace(op, cuts=(yield from locate_cuts(span, schedule, period.root, skips)))
     db = yield
     commit = context.commit(db)
-    return _change(commit, op, dry_run(commit, op, principal, check_period).report())
+    selection = dry_run(commit, op, principal, check_period)
+    if op.outcome != UNDO:
+        _check_meant(read_period(commit, schedule, text), op, selection)
+    return _change(commit, op, selection.report())
+
+
+def _check_meant(period: TriggerPeriod, op: ResolvePeriod, selection: PeriodSelection) -> None:
+    """Refuse a resolution that can only be meant for another period, which would stay unresolved and be paid."""
+    commit, schedule, holding = period.commit, period.schedule, period.holding()
+    work = work_of_occurrence(schedule.spec, period.day)
+    paid = (
+        each for each in holding.holders if each.result == "succeeded" and (each.is_scheduled or each.matches(work))
+    )
+    if op.outcome != DONE and (success := next(paid, None)) is not None:
+        problem = f"{period.name} is held by {describe_holder(success)}, so its work is already done"
+        raise refusal_problem(PERIOD_HELD, advice=Advice(f"{problem}; the current period is {period.current.argument}"))
+    is_waiting = op.passed_ms is not None and coverage.awaited_run(commit.tables, schedule, op.passed_ms) is not None
+    if not (selection.runs or selection.ranges.skips or op.coming_ms or is_waiting):
+        check_not_too_early(period)
 
 
 def _with_times(op: ResolvePeriod, period: TriggerPeriod) -> ResolvePeriod:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.schedules import ManualBody, TriggerPreview
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import NamedOccurrence, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -26,6 +27,7 @@ from fencepost.runner.management.api.once.named_period import check_not_too_far,
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
 from fencepost.runner.management.api.stored_results import scope_refusal
+from fencepost.runner.management.forms import due_times
 from fencepost.runner.management.forms.advice import Advice
 
 
@@ -63,6 +65,8 @@ def _with_named_period(op: Trigger, period: TriggerPeriod) -> Trigger:
     at_ms = period.occurrence_ms()
     assert at_ms is not None, "it was checked a moment ago"
     occurrence = NamedOccurrence(at_ms, period.offset_at_s(at_ms), period.schedule.definition_revision)
+    if (moved_ms := due_times.due_ms(period.root, at_ms)) != at_ms and period.commit.has(Feature.SHIFTED_TRIGGERS):
+        occurrence = replace(occurrence, moved_ms=moved_ms)
     return replace(op, occurrence=occurrence, replaces_ms=period.unrecorded_time_ms() or UNSET)
 
 

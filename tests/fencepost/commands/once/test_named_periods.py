@@ -252,17 +252,57 @@ def test_the_coming_occurrence_of_a_resolved_period_is_skipped_and_needs_nobody(
 
 @pytest.mark.parametrize("outcome", ["done", "not-needed"])
 @pytest.mark.parametrize("is_paid_early", [False, True])
-def test_resolving_a_paid_period_warns_and_names_its_run(outcome, is_paid_early):
+def test_a_paid_period_is_resolved_only_as_done_and_with_a_warning(outcome, is_paid_early):
     shop = OnceShop(**MONTHLY)
     if is_paid_early:
         trigger(shop, "2021-03")
     else:
         shop.go_to(MARCH, 12)
     (paid,) = shop.client.runs(state="Succeeded")
-    printed = resolve(shop, "2021-03", outcome)
+    assert paid.run_id in shop.refused("resolve shop/pay --period 2021-03 --not-needed --because x")
+    printed = resolve(shop, "2021-03")
     assert re.search(f"warning: 2021-03 is already held by .*{paid.run_id}, which has succeeded", printed)
     assert "warning" not in resolve(shop, "2021-03", "undo") + resolve(shop, "2021-04", outcome)
     assert (shop.paid_until(MAY), shop.outstanding()) == ([MARCH, MAY], [])
+
+
+@pytest.mark.parametrize("outcome", ["done", "not_needed"])
+@pytest.mark.parametrize("period", ["2021-02", "2020-03", "1970-01"])
+def test_a_period_before_the_first_of_the_id_is_refused(period, outcome):
+    shop = OnceShop(**MONTHLY)
+    with pytest.raises(fencepost.Refused, match="2021-03") as refusal:
+        shop.client.resolve_period("shop/pay", outcome, period=period, because="paid by hand")
+    assert refusal.value.code == "period_out_of_range"
+
+
+def test_the_first_period_of_an_id_outlasts_its_schedule():
+    shop = OnceShop(**MONTHLY)
+    shop.go_to(MARCH, 12)
+    shop.cli("disable shop/pay")
+    shop.go_to(MAY - 2, 0)
+    shop.cli("delete shop/pay")
+    shop.client.put_schedule("shop/other", task="pay", **MONTHLY)
+    shop.cli("resolve shop/other --period 2021-04 --done --because x")
+    assert "2021-05" in shop.refused("resolve shop/other --period 2021-02 --done --because x")
+
+
+@pytest.mark.parametrize(
+    ("cron", "period", "expected"),
+    [
+        ("0 9 14 * *", "2021-03", "2021-03-12T09:00:00+01:00"),
+        ("0 9 28 * *", "2021-03", "2021-03-26T09:00:00+01:00"),  # the clocks change on the 28th
+        ("0 9 15 * *", "2021-03", "2021-03-15T09:00:00+01:00"),
+    ],
+)
+def test_an_early_run_receives_the_business_day_of_its_period(cron, period, expected):
+    shop = OnceShop(**MONTHLY)
+    received = []
+    fencepost.task("note")(lambda run: received.append(run.shifted_to.isoformat()))
+    settings = {"cron": cron, "timezone": "Europe/Berlin", "exclude": ["sat,sun"], "shift": {"to": "previous"}}
+    shop.client.put_schedule("shop/note", task="note", once={"id": "note", "per": "month"}, **settings)
+    shop.client.trigger("shop/note", period=period)
+    shop.client.advance("1m")
+    assert received == [expected]
 
 
 def test_a_corrected_resolution_holds_through_two_edits_of_once():

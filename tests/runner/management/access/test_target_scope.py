@@ -128,7 +128,7 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
 async def test_a_period_of_a_forbidden_target_cannot_be_resolved(api):
     yearly = {"cron": "0 9 1 6 *", "once": {"id": "wipe", "per": "year"}}
     await api.done("/v1/apply", {"schedules": [named("wipe", **yearly, **FORBIDDEN["task"])]})
-    body = named("wipe", period=START[:4], outcome="done")
+    body = named("wipe", period="2026", outcome="done")
     assert await api.violation("/v1/resolve/period", body)
     await api.done("/v1/resolve/period", body)
 
