@@ -60,7 +60,8 @@ def trigger_warnings(commit: Commit, run: Run) -> list[str]:
     if run.is_notification:
         return []
     db, schedule = commit.tables, commit.cache.schedule_of(run)
-    warnings = [_warn_of_retry(db, schedule, run), _warn_of_unknown(db, run)]
+    is_harmless = run.idempotent is True and run.state is not RunState.SKIPPED  # a retry can explain a skip
+    warnings = [None if is_harmless else _warn_of_retry(db, schedule, run), _warn_of_unknown(db, run)]
     if run.state is not RunState.SKIPPED:  # these advise a resolution, for which this run must do the work
         warnings += _warn_of_undone(commit, ManualPeriod(db, schedule, run))
     return list(filter(None, warnings))
@@ -76,7 +77,7 @@ def _warn_of_undone(commit: Commit, period: ManualPeriod) -> list[str | None]:
     undone = list(filter(None, kinds))
     chosen = next((each for each in undone if each.remedy is not None), None)
     repeat = None
-    if chosen is not None and chosen.due_ms is not None:
+    if chosen is not None and chosen.due_ms is not None and period.run.idempotent is not True:
         repeat = _warn_of_earlier_manual_run(commit.tables, period.schedule, period.run, chosen.due_ms)
     repeat = repeat or warn_of_second_run(commit, period, makes_up=chosen is not None)
     warnings = [repeat]  # first, because there is little time to withdraw this run

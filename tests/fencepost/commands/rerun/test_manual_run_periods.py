@@ -222,12 +222,12 @@ def test_the_occurrence_can_still_be_skipped_once_the_manual_run_has_finished(zo
 
 
 def test_an_occurrence_of_another_date_is_not_skipped_for_a_manual_run():
-    shop = Shop(cron="0 9 1,15 * *", start="2021-03-02")
+    shop = Shop(cron="0 9 1,15 * *")
     shop.go_to(9, 8)
     printed = shop.cli("trigger shop/pay")
     shop.go_to(9, 9)
-    shop.paste(printed.partition("--pending`")[2])
-    assert (TWICE in printed, shop.paid_until(14)) == (True, [9, 14])
+    assert (TWICE in printed, "fencepost disable" in printed) == (True, False)
+    assert shop.paid_until(14) == [0, 9, 14]
 
 
 def test_the_rerun_of_yesterday_names_both_dates_and_its_warnings_lose_nothing():

@@ -305,6 +305,14 @@ async def test_the_commands_in_a_triggers_warning_leave_only_the_waiting_retry(o
     assert await bank.paste(retry_now) == {0: 1}
 
 
+async def test_a_harmless_trigger_beside_a_waiting_retry_has_no_warning():
+    retry = {"attempts": 2, "backoff_ms": 60_000}
+    site, _ = await bank_with(daily(retry=retry, required=False, idempotent=True, overlap="allow"))
+    waiting = site.fail(site.due(six(0)))
+    printed = await site.cli("trigger demo/payout")
+    assert (printed.code, waiting in printed.out) == (Exit.DONE, False)
+
+
 @pytest.mark.parametrize("on_unknown", ["hold", "release"])
 async def test_a_trigger_warns_of_an_unknown_run_unless_it_is_released(on_unknown):
     site, _ = await bank_with(
