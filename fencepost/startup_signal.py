@@ -20,7 +20,7 @@ def remember_sigterm() -> None:
     A parent may have blocked the signal, so that one sent during the interpreter's startup is delivered now.
     """
     if sys.platform != "win32" and threading.current_thread() is threading.main_thread():
-        signal.signal(signal.SIGTERM, _record)
+        signal.signal(signal.SIGTERM, record_sigterm)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
 
 
@@ -32,7 +32,7 @@ def remembering_sigterm() -> Iterator[None]:
     try:
         yield
     except BaseException:
-        if signal.getsignal(signal.SIGTERM) is _record:
+        if signal.getsignal(signal.SIGTERM) is record_sigterm:
             signal.signal(signal.SIGTERM, previous)
         raise
 
@@ -42,6 +42,7 @@ def seconds_since_sigterm() -> float | None:
     return time.monotonic() - _received_mono_s[0] if _received_mono_s else None
 
 
-def _record(*_: object) -> None:
+def record_sigterm(*_: object) -> None:
+    """Remember a SIGTERM, or another reason to stop, unless one came earlier."""
     if not _received_mono_s:
         _received_mono_s.append(time.monotonic())

@@ -287,7 +287,7 @@ def task[F: Callable[..., object]](
 
     A first parameter `run: Run` is optional and receives the current attempt. The others are the task's arguments.
 
-    By default an `async def` runs on the worker's event loop and any other function in its own thread. With
+    By default an `async def` runs on one shared event loop and any other function in its own thread. With
     `isolation="process"` each attempt runs in a new process, which can be killed and survives a worker restart.
 
     Args:

@@ -31,7 +31,7 @@ from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output.output_log import OutputLog
 from fencepost.worker.output.output_retention import OutputRetention
 from fencepost.worker.ports import Clock, Randomness
-from fencepost.worker.protocol import Claim, OutputWanted, Poll, Stop
+from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 from fencepost.worker.protocol.left_out import LeftOut
@@ -389,9 +389,9 @@ class Worker:
         """When contact is lost, ask `find_cause` for a problem of this process to log as the cause."""
         self._poller.find_local_problem = find_cause
 
-    def heartbeat(self) -> Poll:
-        """Return a poll for the caller to send, while it blocks the event loop on purpose (see `Poller.heartbeat`)."""
-        return self._poller.heartbeat()
+    def withhold_tasks(self, names: Collection[str]) -> None:
+        """Stop asking for runs of these tasks, and ask again for all others."""
+        self._poller.withhold_tasks(names)
 
     def has_disk_space(self) -> bool:
         """Return whether the engine has enough free disk space for more work."""

@@ -15,7 +15,7 @@ from fencepost.full_disk import full_disk_advice
 from fencepost.log import get_logger
 from fencepost.process.system import flush_log
 
-_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
 _log = get_logger("fencepost")
 
@@ -34,16 +34,16 @@ def on_signal(stop: Callable[[], None], *, second_sigterm_exits: bool = False) -
         nonlocal is_stopping
         if not is_stopping:
             is_stopping = True
-            signal.signal(signal.SIGINT, _exit_on_second_signal)  # bypasses the event loop, which may hang
+            signal.signal(signal.SIGINT, exit_on_second_signal)  # bypasses the event loop, which may hang
             if second_sigterm_exits:
-                signal.signal(signal.SIGTERM, _exit_on_second_signal)
+                signal.signal(signal.SIGTERM, exit_on_second_signal)
             stop()
 
-    for each in _SIGNALS:
+    for each in STOP_SIGNALS:
         loop.add_signal_handler(each, request_stop)
 
 
-def _exit_on_second_signal(number: int, _: FrameType | None) -> NoReturn:
+def exit_on_second_signal(number: int, _: FrameType | None = None) -> NoReturn:
     """Log the signal and exit with status 1, bypassing locks and buffers that the interrupted code may hold."""
     name = signal.Signals(number).name
     with suppress(OSError):

@@ -167,7 +167,7 @@ class Poller:
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
         self._serves: list[str] = sorted(DEFAULT_KINDS if serves is None else serves)
-        self._tasks, self._code_version = list(tasks), code_version
+        self._all_tasks, self._tasks, self._code_version = tasks, list(tasks), code_version
         self._users = (
             sorted(each for each in users if len(each) <= _MAX_USER_CHARS) if len(users) <= MAX_ITEMS else None
         )
@@ -279,14 +279,10 @@ class Poller:
         """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
         self._interrupt_poll()
 
-    def heartbeat(self) -> Poll:
-        """Return a poll that lists every attempt and offers no slot, so that its reply can be ignored.
-
-        `run` offers the slots again as soon as the event loop continues.
-        """
-        self._listing.restart()
+    def withhold_tasks(self, names: Collection[str]) -> None:
+        """Leave exactly these tasks out of its polls, starting with the current one."""
+        self._tasks = [each for each in self._all_tasks if each.name not in names]
         self._interrupt_poll()
-        return replace(self._build_poll(), slots=0, reserve=0, wait_s=0.0)
 
     def on_slots_lent(self) -> None:
         """Restart the current poll, because another ledger's work took or freed a slot, which no report will state."""

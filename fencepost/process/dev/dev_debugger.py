@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from queue import Empty
 from types import FrameType, TracebackType
 from typing import IO, ClassVar, Final, cast, override
 
@@ -25,10 +24,8 @@ _STEP_S: Final = 2.0
 class SharedTerminal:
     """Gives `dev`'s terminal to one debugger at a time."""
 
-    def __init__(self, link: dev_link.DevLink, while_waiting: Callable[[], None]) -> None:
-        """`while_waiting` is called often, in each thread that waits for the terminal or for input."""
+    def __init__(self, link: dev_link.DevLink) -> None:
         self._link = link
-        self._while_waiting = while_waiting
         self._lock = threading.Lock()
         self._holder: object = None
         self._held_until_s = 0.0
@@ -41,7 +38,6 @@ class SharedTerminal:
                 if previous is debugger or time.monotonic() >= self._held_until_s:
                     self._holder, self._held_until_s = debugger, float("inf")
                     return previous is not debugger
-            self._while_waiting()
             time.sleep(_WAKE_S)
 
     def release(self, *, after_s: float) -> None:
@@ -50,10 +46,7 @@ class SharedTerminal:
     def ask(self, prompt: str) -> str:
         """Print the prompt and return the line typed; "" at the end of the input. The caller has the terminal."""
         dev_link.send(self._link.socket, "prompt", prompt)
-        while True:
-            with suppress(Empty):
-                return self._link.inputs.get(timeout=_WAKE_S)
-            self._while_waiting()
+        return self._link.inputs.get()
 
 
 class _Streams:

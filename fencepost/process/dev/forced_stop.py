@@ -1,6 +1,6 @@
 """Stops the worker of `fencepost dev` within seconds if asked, and leaves nothing to attest.
 
-This runs in `dev`'s own process, because a hung task may block the worker's event loop or hold its GIL. As in
+This runs in `dev`'s own process, because a hung task may hold the worker's GIL. As in
 `stuck_tasks`, a task is recorded as interrupted only once its processes are gone. If that cannot be confirmed, its run
 becomes Unknown, as after a crash.
 """

@@ -43,8 +43,16 @@ def handle_sighup() -> None:
 
 
 def count_hangups() -> int:
-    """Return how many SIGHUPs this process has survived. Each may have gone to its tasks' subprocesses too."""
+    """Return a count that rises with each SIGHUP that this process survives. Its subprocesses may have got it too."""
     return _hangups
+
+
+def notice_sighup() -> bool:
+    """Count a SIGHUP whose handler may be waiting for a blocked main thread. Return whether it asks for a shutdown."""
+    global _hangups  # noqa: PLW0603 - signals belong to the process
+    handler = signal.getsignal(signal.SIGHUP)
+    _hangups += handler is _keep_running
+    return handler is _shut_down
 
 
 def application_handles_sighup() -> bool:

@@ -16,6 +16,7 @@ from typing import Final, override
 from fencepost.cluster.errors import Unfit
 from fencepost.process.worker.green_threads import private_running_loop
 from fencepost.worker.deferred_imports import run_deferred_imports
+from fencepost.worker.engine.python_tasks.loops import run_despite_escapes
 from fencepost.worker.engine.python_tasks.task_log import IN_TASK_PROCESS
 
 if platform.system() != "Windows":
@@ -145,8 +146,9 @@ class _WorkerThread(threading.Thread):
     def run(self) -> None:
         """Run the worker on a new event loop, passing a startup error to `ready` and a later one to its `error`."""
         try:
-            with private_running_loop():
-                self._starter_context.run(asyncio.run, self._serve())
+            with private_running_loop(), asyncio.Runner() as runner:
+                serving = runner.get_loop().create_task(self._serve(), context=self._starter_context)
+                run_despite_escapes(runner.get_loop(), serving, self._stop_after_escape)
         except BaseException as error:
             if self.ready.done():
                 self._worker.error = self._worker.error or error
@@ -154,6 +156,10 @@ class _WorkerThread(threading.Thread):
             self.ready.set_exception(error)
         finally:
             self._drained.set()
+
+    def _stop_after_escape(self, fault: BaseException) -> None:
+        self._until_cancelled.cancel()
+        self._worker._record_failure(fault)  # noqa: SLF001 - this module's own class
 
     async def _serve(self) -> None:
         """Start the worker, resolve `ready`, and stop the worker when `drain` is called."""

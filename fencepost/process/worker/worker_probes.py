@@ -1,7 +1,7 @@
 """Serves `/healthz` and `/readyz` for a standalone worker.
 
 A failed liveness check gets the worker killed, which leaves its running tasks Unknown. So the listener has its own
-thread, and keeps answering during a slow import and while a task blocks the worker's event loop.
+thread, and keeps answering during a slow import and while the worker's event loop is busy.
 """
 
 import asyncio

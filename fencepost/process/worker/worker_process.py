@@ -6,7 +6,6 @@ import signal
 import traceback
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
 from typing import Final, NoReturn
@@ -20,12 +19,13 @@ from fencepost.log import get_logger
 from fencepost.process.dev.dev_worker import exit_soon_under_dev, is_reload_requested, run_until_reload
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.legacy.ledger_upgrade import await_migrated_voters
-from fencepost.process.shutdown import exit_after, exit_now, exit_on, log_failures, on_signal
+from fencepost.process.shutdown import exit_after, exit_now, exit_on, log_failures
 from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
 from fencepost.process.system import SystemClock, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks, warn_if_django_is_not_set_up
 from fencepost.process.worker.accounts import check_accounts
 from fencepost.process.worker.crash_dumps import enable_crash_dumps, report_freezes
+from fencepost.process.worker.event_loops import EventLoops, StopSignals, open_loops
 from fencepost.process.worker.green_threads import refusing_late_patches
 from fencepost.process.worker.hangup import application_handles_sighup, count_hangups, handle_sighup
 from fencepost.process.worker.host_identity import identify_host
@@ -38,13 +38,14 @@ from fencepost.process.worker.worker_health import resident_mib
 from fencepost.process.worker.worker_logging import configure_worker_logging
 from fencepost.process.worker.worker_probes import WorkerProbes
 from fencepost.process.worker.worker_startup import WorkerSetup, open_worker
-from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
+from fencepost.startup_signal import record_sigterm, remember_sigterm, seconds_since_sigterm
 from fencepost.worker import errors
 from fencepost.worker.engine.base import Engine
 from fencepost.worker.engine.http.webhook import WebhookEngine
 from fencepost.worker.engine.isolation.isolated_tasks import check_importable
 from fencepost.worker.engine.linux import cgroup
 from fencepost.worker.engine.python_tasks.lifespans import LifespanFailed
+from fencepost.worker.engine.python_tasks.task_result import describe_exception
 from fencepost.worker.engine.python_tasks.tasks import Call, TaskEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.tracked_work import forks
@@ -56,7 +57,6 @@ from fencepost.worker.ledger.file import legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.recovery import stuck_tasks
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS
-from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
 
 _EXIT_S: Final = 10.0
@@ -130,14 +130,24 @@ def _serve(setup: WorkerSetup, file_to_reload: str | None, probes: WorkerProbes)
     """Run the worker, close its ledger and return the exit code."""
     is_restarting = False
 
-    def restart(worker: Worker, why: str) -> None:
+    def restart(worker: Worker | None, why: str) -> None:
         nonlocal is_restarting
         is_restarting = True
         _log.error("exiting_for_restart", why=why)
-        worker.drain(setup.scope)
+        if worker is None:
+            record_sigterm()
+        else:
+            worker.drain(setup.scope)
+
+    def restart_after_escape(fault: BaseException) -> None:
+        """Stop gracefully, because the tasks' loop may have lost the callback that the exception interrupted."""
+        if not is_restarting:  # a timer may raise it again and again
+            traceback.print_exception(fault)
+            restart(probes.worker, f"the application's code stopped the event loop: {describe_exception(fault)}")
 
     try:
-        asyncio.run(_run_worker(replace(setup, restart=restart), file_to_reload, probes))
+        with open_loops(has_tasks=bool(setup.tasks)) as loops:
+            loops.run(_run_worker(replace(setup, restart=restart), loops, file_to_reload, probes), restart_after_escape)
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # closing the event loop made a repeated signal fatal
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
@@ -203,13 +213,15 @@ def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRan
     return ledger, config.data_dir
 
 
-async def _run_worker(setup: WorkerSetup, file_to_reload: str | None, probes: WorkerProbes) -> None:
+async def _run_worker(setup: WorkerSetup, loops: EventLoops, file_to_reload: str | None, probes: WorkerProbes) -> None:
     """Run the worker until it is drained. Exit the process if the ledger breaks or tasks do not stop."""
     config, ledger, clock = setup.config, setup.ledger, setup.clock
+    signals = StopSignals(loops)
+    await signals.listen(record_sigterm)
     if (setup.tasks or os.getpid() == 1) and not adopt_orphans():
         file_to_reload = None  # the processes of stuck tasks could not be proved to have exited
     secrets = SecretFiles(config.secrets)
-    task_engine = _create_task_engine(setup)
+    task_engine = _create_task_engine(setup, loops.tasks)
     if setup.tasks:
         report_freezes(task_engine.calls.running_since)
     async with (
@@ -221,19 +233,19 @@ async def _run_worker(setup: WorkerSetup, file_to_reload: str | None, probes: Wo
         if pods is not None:
             others["pod"] = pods
         async with open_worker(setup, task_engine, others, pods, is_stopping=_is_stop_requested) as worker:
-            _drain_on_signal(worker, config, setup.scope)
+            await _drain_on_signal(signals, worker, setup)
             probes.worker = worker
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
-            await exit_on(run_until_reload(worker, setup, task_engine.calls), LedgerBroken)
+            await exit_on(run_until_reload(worker, task_engine.calls), LedgerBroken)
     exit_soon_under_dev()
     if task_engine.calls or stuck_tasks(ledger.unanswered(), worker.incarnation):
         _end_tasks(worker, setup, file_to_reload, task_engine.calls)
 
 
-def _create_task_engine(setup: WorkerSetup) -> TaskEngine:
+def _create_task_engine(setup: WorkerSetup, loop: asyncio.AbstractEventLoop) -> TaskEngine:
     """Create an engine that learns of each SIGHUP, because one to the process group kills the subprocesses of tasks."""
     needs_sentinel = application_handles_sighup()
-    engine = TaskEngine(setup.tasks, setup.clock, setup.folder, Sentinels() if needs_sentinel else None)
+    engine = TaskEngine(setup.tasks, setup.clock, setup.folder, Sentinels() if needs_sentinel else None, loop)
     engine.calls.count_hangups = count_hangups
     return engine
 
@@ -243,12 +255,16 @@ def _is_stop_requested() -> bool:
     return seconds_since_sigterm() is not None or is_reload_requested()
 
 
-def _drain_on_signal(worker: Worker, config: WorkerConfig, scope: Stopping) -> None:
-    """Install the signal handlers. After a SIGTERM during startup, the worker only adopts its jobs and drains."""
-    drain = partial(drain_for_signal, worker, os.environ, config.timing, scope)
-    on_signal(drain)
-    if (elapsed_s := seconds_since_sigterm()) is not None:
-        drain(elapsed_s)
+async def _drain_on_signal(signals: StopSignals, worker: Worker, setup: WorkerSetup) -> None:
+    """Replace any handlers that lifespans set. After a signal during startup, the worker only adopts its jobs and drains."""
+
+    def drain() -> None:
+        record_sigterm()
+        drain_for_signal(worker, os.environ, setup.config.timing, setup.scope, seconds_since_sigterm() or 0.0)
+
+    await signals.listen(drain)
+    if seconds_since_sigterm() is not None:
+        drain()
 
 
 def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Collection[Call]) -> NoReturn:
@@ -266,6 +282,5 @@ def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Coll
         returned=tuple(key for key, result in results.items() if result.succeeded),
         raised=tuple(key for key, result in results.items() if not result.succeeded),
     )
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # unlike a handler, this survives execve
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM, signal.SIGHUP])  # unlike a handler, this survives execve
     end_stuck_tasks(report, restart_variables(config))

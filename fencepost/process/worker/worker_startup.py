@@ -38,6 +38,7 @@ from fencepost.worker.engine.linux.own_pod import find_own_pod
 from fencepost.worker.engine.linux.pid_namespace import sidecars_prevent_proof
 from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.engine.python_tasks.lifespans import LifespanFailed, Lifespans
+from fencepost.worker.engine.python_tasks.loops import call_on, run_on
 from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -111,9 +112,10 @@ async def open_worker(
             worker = _assemble(setup, engine, admission, pods, no_pipefail=serves_commands and shell is None)
             in_process.calls.is_worker_stopping = lambda: worker.is_draining
             in_process.calls.report_leftovers = worker.report_leftovers
-            setup.lifespans.on_crash = partial(_stop_after_crash, setup, worker)
+            in_process.withhold_tasks = worker.withhold_tasks
+            setup.lifespans.on_crash = partial(call_on, asyncio.get_running_loop(), _stop_after_crash, setup, worker)
             if setup.tasks:
-                await setup.lifespans.enter(is_stopping)
+                await run_on(in_process.task_loop, setup.lifespans.enter(is_stopping))
                 in_process.process_lock.acquire()
             oom_kills = in_process.oom_kills if setup.tasks else None
             monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls, oom_kills)
@@ -125,7 +127,9 @@ async def open_worker(
                     in_process.process_lock.release()  # otherwise a successor would take this process for gone
                 monitoring.cancel()
                 await asyncio.wait([monitoring])
-                await setup.lifespans.leave(in_process.calls)
+                leaving = run_on(in_process.task_loop, setup.lifespans.leave(in_process.calls))
+                if not (in_process.calls and asyncio.isfuture(leaving)):  # a call may block that other loop for ever
+                    await leaving
 
 
 def _stop_after_crash(setup: WorkerSetup, worker: Worker, failure: LifespanFailed) -> None:

@@ -32,7 +32,7 @@ class Lifespans:
     Attributes:
         failure: the first exception on entry or exit.
         has_async: one of those that were entered needs the event loop.
-        on_crash: called if one fails while it is in use, as when its task group has a failed member.
+        on_crash: called if one fails or is cancelled while it is in use, as when its task group has a failed member.
     """
 
     def __init__(self) -> None:
@@ -108,8 +108,8 @@ class Lifespans:
         finally:
             while opened:
                 await self._leave_one(*opened.pop())
-            if self.failure is not None and self._entered.is_set() and not self._released.is_set():
-                self.on_crash(self.failure)
+            if self._entered.is_set() and not self._released.is_set():
+                self.on_crash(self.failure or LifespanFailed("the lifespans were cancelled while in use"))
 
     async def _enter_one(self, function: Function) -> AbstractAsyncContextManager[object] | None:
         """Return the entered manager, or None after a failure."""
@@ -186,7 +186,7 @@ class _InThread:
 
 
 class BackgroundLoop:
-    """Runs an idle event loop in another thread during a block, so that a blocking task can reach async resources."""
+    """Runs an idle event loop in another thread during a block."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop

@@ -4,11 +4,12 @@ import asyncio
 import contextvars
 import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
 from types import FunctionType
-from typing import Final
+from typing import Concatenate, Final
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
@@ -24,7 +25,8 @@ from fencepost.worker.engine.linux.process_lock import ProcessLock, has_holder_e
 from fencepost.worker.engine.linux.survived_kills import SurvivedKills
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.python_tasks import django_caches, stuck_code
-from fencepost.worker.engine.python_tasks.loop_watchdog import LoopWatchdog
+from fencepost.worker.engine.python_tasks.loop_watchdog import LoopWatchdog, Stall
+from fencepost.worker.engine.python_tasks.loops import call_on
 from fencepost.worker.engine.python_tasks.running_calls import RunningCalls
 from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.engine.python_tasks.task_attempt import (
@@ -37,7 +39,7 @@ from fencepost.worker.engine.python_tasks.task_attempt import (
     with_background_work,
 )
 from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
-from fencepost.worker.engine.python_tasks.task_result import Result, escape, one_line
+from fencepost.worker.engine.python_tasks.task_result import Result, describe_exception, escape, one_line
 from fencepost.worker.engine.tracked_work import instrumentation
 from fencepost.worker.engine.tracked_work.sentinel import Sentinels
 from fencepost.worker.engine.tracked_work.subprocess_exits import SubprocessExits
@@ -45,7 +47,14 @@ from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
-from fencepost.worker.task import CURRENT_TRACKER, Run, idempotent_setting, registered_hooks, stop_request
+from fencepost.worker.task import (
+    CURRENT_TRACKER,
+    Run,
+    idempotent_setting,
+    isolated_modules,
+    registered_hooks,
+    stop_request,
+)
 from fencepost.worker.task_logger import task_logger
 from fencepost.worker.task_registrations import log_once
 from fencepost.worker.task_warnings import dropped_decorator_error, task_warnings
@@ -62,6 +71,7 @@ _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _SIGNAL_POLL_S: Final = 0.1
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
+_LOOP_BLOCKED: Final = "another task was blocking this worker's event loop"
 
 
 _log = get_logger("worker.tasks")
@@ -74,10 +84,17 @@ class TaskEngine:
         calls: the calls whose function or tracked work is still running.
         oom_kills: shows the next worker whether this one, and so its calls, ran out of memory.
         process_lock: while it is held, a successor can confirm the exit of this process for the calls that it makes.
+        task_loop: runs `async def` tasks. It is the worker's own loop, or that of the main thread.
+        withhold_tasks: receives the names of the tasks that cannot start, because another task blocks their loop.
     """
 
     def __init__(
-        self, tasks: Mapping[str, Signature], clock: Clock, data_dir: Path, sentinels: Sentinels | None = None
+        self,
+        tasks: Mapping[str, Signature],
+        clock: Clock,
+        data_dir: Path,
+        sentinels: Sentinels | None = None,
+        task_loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         """Install work tracking if there are tasks. `data_dir` holds the ledger. An embedded worker has `sentinels`."""
         self._sentinels = sentinels
@@ -88,8 +105,11 @@ class TaskEngine:
         self.process_lock = ProcessLock(data_dir)
         self.oom_kills = SurvivedKills(data_dir, find_counter())
         self.calls = RunningCalls[Call](clock)
-        loop = asyncio.get_running_loop()
-        self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
+        self._loop = asyncio.get_running_loop()
+        self.task_loop = task_loop or self._loop
+        self.withhold_tasks: Callable[[Collection[str]], None] = lambda _names: None
+        self._is_blocked = False
+        self._watchdog = LoopWatchdog(self.task_loop, self.calls, self._report_stall)
         for name in tasks:
             for warning in task_warnings(name, resolve_celery=False):
                 log_once(warning)
@@ -107,7 +127,7 @@ class TaskEngine:
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Call:
         """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`).
 
-        Spends the capability. Raises Refused for invalid arguments, and TemporarilyRefused for an unregistered task.
+        Spends the capability. Raises Refused for invalid arguments, and TemporarilyRefused if the task cannot start.
         """
         token = capability.spend(claim.binding.run_id, claim.binding.attempt)
         target = claim.target
@@ -115,6 +135,8 @@ class TaskEngine:
         task = self._tasks.get(target.task)
         if task is None:
             raise TemporarilyRefused(f"task {target.task} is not registered on this worker")
+        if task.is_async and self._is_blocked:
+            raise TemporarilyRefused(_LOOP_BLOCKED)
         run = build_run(claim, token, self._clock.wall_ms())
         arguments, dropped = accept_arguments(task, target, run)
         if task.is_async:
@@ -127,17 +149,31 @@ class TaskEngine:
             self._clock,
             Tracker(task.package, exits),
             receipt=self.receipt_in_advance(claim),
-            is_async=task.is_async,
+            task_loop=self.task_loop if task.is_async else None,
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
             note=dropped,
             pool=claim.binding.authority,
         )
 
-    def _report_blocked(self, culprit: asyncio.Task[object], location: str) -> None:
-        """Have the call that owns `culprit` report that it is blocking the event loop at `location`."""
-        for call in self.calls.copy():
-            call.report_if_blocking(culprit, location)
+    def _report_stall(self, stall: Stall | None) -> None:
+        """Name the call that blocks the tasks' loop, and have the worker work around it. Runs in the watchdog thread."""
+        if stall is not None and stall.checks == 1:
+            for call in self.calls.copy():
+                call.report_if_blocking(stall)
+        if self.task_loop is not self._loop:
+            self._loop.call_soon_threadsafe(self._work_around, stall if stall and stall.is_lasting else None)
+
+    def _work_around(self, stall: Stall | None) -> None:
+        """Keep calls that would only wait for a blocked loop out of the slots, which other tasks can use."""
+        if self._is_blocked != (stall is not None):
+            self._is_blocked = stall is not None
+            isolated = isolated_modules()
+            on_loop = {name for name, task in self._tasks.items() if task.is_async and name not in isolated}
+            self.withhold_tasks(on_loop if self._is_blocked else ())
+        if stall is not None:
+            for call in self.calls.copy():
+                call.allow_for(stall)
 
     def reattach(self, _ref: WorkRef) -> None:
         """Return None: an in-process task dies with its worker."""
@@ -214,7 +250,7 @@ class Call:
         tracker: Tracker,
         *,
         receipt: Receipt,
-        is_async: bool,
+        task_loop: asyncio.AbstractEventLoop | None,
         timeout_s: float | None,
         expires_at_s: float,
         note: str = "",
@@ -223,6 +259,7 @@ class Call:
         """Prepare the call. `observe` starts it; it is in `calls` while any part of it runs.
 
         Args:
+            task_loop: runs an `async def`; None for a blocking function.
             note: added to the outcome's evidence.
         """
         self.key = run.id, run.attempt
@@ -240,7 +277,10 @@ class Call:
         self._calls = calls
         self._clock = clock
         self._tracker = tracker
-        self._is_async = is_async
+        self._task_loop = task_loop
+        self._gate = Future[None]()  # either the body of an `async def` sets it running, or `_withdraw` cancels it
+        self._why_not_called = _NOT_CALLED
+        self._start_delay_s = 0.0
         self._timeout_s = timeout_s
         self._expires_at_s = expires_at_s
         self._loop = asyncio.get_running_loop()
@@ -301,12 +341,9 @@ class Call:
             self._timer = self._loop.call_later(self._timeout_s, self._time_out)
         context = contextvars.copy_context()
         context.run(CURRENT_TRACKER.set, self._tracker)
-        if self._is_async:
-            instrumentation.install_on_loop(self._loop)
+        if self._task_loop is not None:
             self._calls.add(self)
-            self._body = self._loop.create_task(self._labelled(Call._run_async)(), context=context)
-            if not self._body.done():  # an eager task factory may have run it already
-                self._body.add_done_callback(self._on_cancelled_before_start)
+            call_on(self._task_loop, self._start_body, context, self._clock.mono_s())
         else:
             body = self._labelled(Call._run_blocking)
             thread = threading.Thread(target=context.run, args=(body,), name=self._run.id, daemon=True)
@@ -318,8 +355,34 @@ class Call:
             else:
                 self._calls.add(self)
 
+    def _start_body(self, context: contextvars.Context, due_s: float) -> None:
+        """Create the asyncio task of an `async def`. Runs on the tasks' loop."""
+        loop = asyncio.get_running_loop()
+        instrumentation.install_on_loop(loop)
+        self._body = loop.create_task(self._labelled(Call._run_async)(due_s), context=context)
+        if not self._body.done():  # an eager task factory may have run it already
+            self._body.add_done_callback(self._on_body_aborted)
+
+    def _withdraw(self) -> bool:
+        """Finish an `async def` as not called, unless it has begun. Return whether it is withdrawn."""
+        if self._task_loop is not None and not self._gate.cancelled() and self._gate.cancel():
+            self._finish_when_idle(None, self._cause)
+        return self._gate.cancelled()
+
+    def allow_for(self, stall: Stall) -> None:
+        """Withdraw the call if it waits for the blocked loop. If it cannot stop because of another, give it more time."""
+        if self._task_loop is not None and not self._gate.running():
+            self._why_not_called = _LOOP_BLOCKED
+        if self._withdraw() or self._cause is None:
+            return
+        cancel_blocking(self._run, self._tracker)  # the loop cannot deliver the request, but the code may check for it
+        if not (self._owns(stall.culprit) or self.is_stuck):
+            self._restart_stop_deadline(self._cause)
+
     def _time_out(self) -> None:
-        if not self._is_debugged:
+        if self._start_delay_s:  # the time that it waited for its loop does not count
+            self._timer, self._start_delay_s = self._loop.call_later(self._start_delay_s, self._time_out), 0.0
+        elif not self._is_debugged:
             self._request_stop(StopCause.TIMEOUT)
 
     def _publish(self, outcome: Outcome) -> None:
@@ -354,12 +417,13 @@ class Call:
         if self._tracker.exits is not None:
             self._tracker.exits.forget_old_exits()
 
-    def report_if_blocking(self, culprit: asyncio.Task[object], location: str) -> None:
-        """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
-        if self._is_debugged:
-            return
-        if culprit is self._body or culprit in self._tracker.children:
-            self._blocked_at = location
+    def _owns(self, task: asyncio.Task[object] | None) -> bool:
+        return task is not None and (task is self._body or task in self._tracker.children)
+
+    def report_if_blocking(self, stall: Stall) -> None:
+        """If this call is the culprit, warn and keep the location for its outcome. Runs in the watchdog thread."""
+        if self._owns(stall.culprit) and not self._is_debugged:
+            self._blocked_at = location = stall.location
             fix = 'make it a plain def, use asyncio.to_thread, or set isolation="process"'
             _log.warning("task_blocks_event_loop", task=self._run.task, run_id=self._run.id, location=location, fix=fix)
 
@@ -373,10 +437,14 @@ class Call:
         self._is_interrupted = True
         if self._cause is None:
             self._record_stop(cause)
-        if self._body is None:
+        if self._task_loop is None or not self._is_started:
             cancel_blocking(self._run, self._tracker)
-        else:
+        elif not self._withdraw():
             self._tracker.add_descendants()  # there may be more since a shutdown was announced
+            call_on(self._task_loop, self._cancel_body)
+
+    def _cancel_body(self) -> None:
+        if self._body is not None:
             cancel_async(self._body, self._run, self._tracker)
 
     def _record_stop(self, cause: StopCause) -> None:
@@ -396,20 +464,29 @@ class Call:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
-    def _labelled[T](self, method: Callable[[Call], T]) -> Callable[[], T]:
+    def _labelled[**P, T](self, method: Callable[Concatenate[Call, P], T]) -> Callable[P, T]:
         """Bind a copy of a method that is named after this call, so that a crash dump's stack identifies the run."""
         return partial(FunctionType(method.__code__.replace(co_name=self.label), method.__globals__), self)
 
-    async def _run_async(self) -> None:
-        """Await the task and its hooks if it may still start; publish the outcome once its background work is done."""
+    async def _run_async(self, due_s: float) -> None:
+        """Await the task and its hooks if it may still start, then pass the result to the worker's loop."""
+        if not self._gate.set_running_or_notify_cancel():
+            return
+        self._start_delay_s = self._clock.mono_s() - due_s
         result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
         if self._body is not None:
-            self._body.remove_done_callback(self._on_cancelled_before_start)
-        self._finish_when_idle(result, self._cause)
+            self._body.remove_done_callback(self._on_body_aborted)
+        call_on(self._loop, self._finish_when_idle, result, self._cause)
 
-    def _on_cancelled_before_start(self, _body: asyncio.Task[None]) -> None:
-        """Finish a call whose asyncio task was cancelled before its first step."""
-        self._finish_when_idle(None, self._cause)
+    def _on_body_aborted(self, body: asyncio.Task[None]) -> None:
+        """Finish a call whose asyncio task never began, or got a signal handler's exception outside the function."""
+        if not self._gate.running():
+            call_on(self._loop, self._withdraw)
+            return
+        fault = asyncio.CancelledError() if body.cancelled() else body.exception()
+        evidence = f"its result was lost to {describe_exception(fault or RuntimeError())}"
+        result = Result(succeeded=False, evidence=evidence, was_stopped=True)
+        call_on(self._loop, self._finish_when_idle, result, self._cause)
 
     def _run_blocking(self) -> None:
         """Run the task and its hooks in this thread if it may still start, then pass the result to the event loop."""
@@ -500,7 +577,7 @@ class Call:
             cause: the stop request when the function finished. A later one does not change the reason of a failure.
         """
         if result is None:
-            refusal = refused_outcome(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
+            refusal = refused_outcome(self._why_not_called, self._clock.wall_ms(), job_at_fault=False)
             return apply_verdict(refusal, "task", Ending.NOT_STARTED, cause)
         if self._cause is not None:  # otherwise only the task itself can have called `run.cancel`
             result = result.with_work_of(self._tracker)

@@ -202,12 +202,13 @@ class Tracker:
         )
 
     def cancel_tasks(self) -> bool:
-        """Cancel each tracked asyncio task once; return whether any was running. Call this from their event loop."""
+        """Cancel each tracked asyncio task once, on its own event loop; return whether any was running."""
         was_running = False
         for task, cancellable in self.children.copy().items():
             if cancellable:
                 self.children[task] = False
-                was_running |= task.cancel()
+                was_running |= not task.done()
+                task.get_loop().call_soon_threadsafe(task.cancel)
         return was_running
 
     def watch_threads(self) -> Callable[[], bool]:
