@@ -17,7 +17,6 @@ MAX_WINDOW_S: Final = 30 * 86_400
 MAX_JITTER_MS: Final = 86_400_000
 MAX_BACKOFF_MS: Final = 7 * 86_400_000
 """Upper bound on any backoff, which keeps retry times representable."""
-MAX_TARGET_BYTES: Final = 64 * 1024
 DEFAULT_POOL: Final = "default"
 DEFAULT_POOL_LIMIT: Final = 64
 """Every voter creates its tables with this limit, so it never changes. A new cluster's first owner lifts it."""

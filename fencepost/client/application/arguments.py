@@ -8,7 +8,7 @@ from typing import Final, TypeAlias, get_args
 from fencepost.client.application.encoding.task_arguments import base64_arguments, encode_arguments
 from fencepost.client.application.encoding.unset_fields import with_unset_fields
 from fencepost.client.application.encoding.values import keeping_order, to_json
-from fencepost.client.application.task_call import TaskCall, check_current, check_task
+from fencepost.client.application.task_call import TaskCall, check_current, check_task, encoded_arguments
 from fencepost.models.outstanding.resolutions import Decision
 from fencepost.worker.task_policy import duration_seconds, exception_names
 
@@ -130,7 +130,7 @@ def to_call(task: object, args: object) -> dict[str, object]:
         if args is not None:
             raise TypeError("fencepost.call already holds the arguments; remove args")
         check_current(task)
-        return {"task": task.task, "args": encode_arguments(task.task, task.args)}
+        return {"task": task.task, "args": encoded_arguments(task)}
     if not isinstance(task, str):
         kind = type(task).__name__
         raise TypeError(f"task must be the task's name, such as 'billing.charge', or fencepost.call(...), not {kind}")

@@ -4,11 +4,17 @@ import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Concatenate, overload
+from typing import Concatenate, NamedTuple, overload
 
-from fencepost.worker.protocol.task_form import describe_run_annotation
-from fencepost.worker.run_parameter import function_namespace, require_parameter_imports, task_parameters
-from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
+import msgspec
+
+from fencepost.client.application.encoding.imported_task import imported_task
+from fencepost.client.application.encoding.task_arguments import encode_arguments
+from fencepost.client.application.encoding.unset_fields import with_unset_fields
+from fencepost.client.application.encoding.values import to_json
+from fencepost.worker.protocol.call_limits import find_oversized_arguments, find_oversized_defaults, find_unstorable
+from fencepost.worker.protocol.targets import LARGEST, SharedDefaults, TaskTarget
+from fencepost.worker.task import Function, Run, registered
 from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
 from fencepost.worker.task_warnings import (
     dropped_decorator_error,
@@ -18,6 +24,11 @@ from fencepost.worker.task_warnings import (
 )
 
 
+class _Checked(NamedTuple):
+    given: Mapping[str, object]
+    encoded: Mapping[str, object]
+
+
 @dataclass(frozen=True, slots=True)
 class TaskCall:
     """The result of `fencepost.call`. The repr omits the arguments, which may hold secrets."""
@@ -25,6 +36,7 @@ class TaskCall:
     task: str
     args: Mapping[str, object] = field(repr=False)
     _registration: int | None = field(default=None, repr=False, compare=False)
+    _checked: _Checked | None = field(default=None, repr=False, compare=False)
 
 
 @overload
@@ -32,13 +44,17 @@ def call[**P](task: Callable[Concatenate[Run, P], object], /, *args: P.args, **k
 @overload
 def call[**P](task: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
 def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
-    """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is called.
+    """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is sent.
+
+    The task receives values equal to those that the arguments have now, except that a tuple may arrive as a list. To
+    check that, they are converted as on a worker, which runs the validators of their types.
 
     A function with several names is called by that of its outermost `@task`. Arguments are sent by name.
     Defaults are not sent, so those of the worker's version apply. Nor is a sentinel that is its parameter's default.
 
     Raises:
-        TypeError: the function is not registered, or the arguments do not fit its parameters.
+        TypeError: the function is not registered, or it would reject an argument, or receive it changed.
+        ValueError: the arguments exceed 64 KiB, or hold a number that cannot be stored, such as NaN.
         ImportError: the type of the first parameter, or of one that is passed, needs a lazy import that fails.
     """
     name, function = _find_task(task)
@@ -46,22 +62,28 @@ def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
         raise TypeError(error)
     for warning in filter(None, (later_wrapper_warning(name, task), missing_attempts_warning(name))):
         log_once(warning)
-    declared = behind_async_to_sync(function)
-    parameters = task_parameters(name, declared)
-    try:
-        bound = inspect.Signature(parameters.arguments).bind(*args, **kwargs)
-    except TypeError as error:
-        fix = f"; {describe_run_annotation(parameters.former_run)}" if parameters.former_run else ""
-        raise TypeError(f"invalid call of task {name}: {error}{fix}") from None
-    if (former_run := parameters.former_run) and former_run not in bound.arguments:
-        raise TypeError(f"invalid call of task {name}: pass {former_run}; {describe_run_annotation(former_run)}")
-    sent = {}
-    for key, value in bound.arguments.items():
-        parameter = bound.signature.parameters[key]
-        if not (isinstance(value, sentinel) and value is parameter.default):
-            require_parameter_imports(name, parameter, function_namespace(declared))
-            sent[key] = value
-    return TaskCall(name, sent, _registration_number(name) or None)
+    given = imported_task(name, function).bind(args, kwargs)
+    encoded = encode_arguments(name, given, is_input=False)
+    _check_limits(name, encoded)
+    return TaskCall(name, given, _registration_number(name) or None, _Checked(given, encoded))
+
+
+def _check_limits(task: str, encoded: Mapping[str, object]) -> None:
+    """Raise ValueError if a voter would not store these arguments, whatever the job's timeout."""
+    stored = msgspec.json.decode(to_json(with_unset_fields({"args": encoded}, allow_null=True)))
+    defaults = msgspec.convert(stored["defaults"], dict[str, SharedDefaults]) if "defaults" in stored else msgspec.UNSET
+    target = TaskTarget(task, stored["args"], timeout_ms=LARGEST, defaults=defaults)
+    problem = find_unstorable(target.args, allow_null=True) or find_oversized_arguments(target)
+    if problem := problem or find_oversized_defaults(target):
+        raise ValueError(f"invalid arguments of task {task}: {problem}")
+
+
+def encoded_arguments(task: TaskCall) -> dict[str, object]:
+    """Return the arguments as `call` encoded them, unless this is a copy that has others."""
+    checked = task._checked  # noqa: SLF001 - hidden from users
+    if checked is None or checked.given is not task.args:
+        return encode_arguments(task.task, task.args)
+    return {**checked.encoded}
 
 
 def is_replaced(task: object) -> bool:

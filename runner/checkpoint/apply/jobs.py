@@ -18,7 +18,6 @@ from fencepost.runner.checkpoint.apply.runs import cancel, prune
 from fencepost.runner.checkpoint.apply.runs.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.webhooks import endpoints
-from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import (
     FIXED_QUOTA,
@@ -48,6 +47,7 @@ from fencepost.runner.checkpoint.tables.webhooks import deliveries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, job_id
 from fencepost.runner.schedule_spec import At, ScheduleSpec, TriggerSpec
 from fencepost.worker.protocol import Target, TaskTarget, WebhookTarget
+from fencepost.worker.protocol.call_limits import MAX_TARGET_BYTES
 from fencepost.worker.protocol.frozen_target import digest_of, ordered_bytes, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 

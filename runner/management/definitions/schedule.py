@@ -1,6 +1,5 @@
 """Validates a schedule and converts it to its stored form. Voters and the file loader share these checks."""
 
-import math
 from collections.abc import Iterable
 from typing import Final
 
@@ -11,7 +10,6 @@ from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.models.once import Once
 from fencepost.models.status.conditions import is_calendar_ending
 from fencepost.runner.calendar.zones import canonical_name
-from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
@@ -41,20 +39,23 @@ from fencepost.runner.management.definitions.triggers import (
 )
 from fencepost.runner.schedule_spec import CatchUp, ScheduleSpec, calendar_ends, last_occurrence_ms
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
+from fencepost.worker.protocol.call_limits import (
+    MAX_TARGET_BYTES,
+    find_oversized_arguments,
+    find_oversized_defaults,
+    find_unstorable,
+)
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.login_sessions import login_session_warning
 from fencepost.worker.protocol.pipelines import shell_line
 from fencepost.worker.protocol.pod_rules import first_violation, probe_warning
 from fencepost.worker.protocol.shared_defaults import (
     MAX_EXPANDED_BYTES,
-    defaults_bytes,
     expanded_bytes,
-    without_defaults,
 )
 from fencepost.worker.protocol.targets import PodTarget
 from fencepost.worker.protocol.unset_fields import is_valid_leaf, leaves
 
-MAX_ARGUMENT_DEPTH: Final = 32
 RESERVED_ENV_PREFIX: Final = "FENCEPOST_"
 SHELL_OPERATORS: Final = frozenset({"|", "||", "&&", ">", ">>", "2>&1"})
 
@@ -206,13 +207,13 @@ def _check_timeout(kind: str, timeout_ms: int | None) -> None:
 def check_call(call: TaskTarget) -> None:
     """Raise InvalidDefinition for an excessive timeout or unstorable arguments. The task's signature is not checked."""
     _check_timeout("call", call.timeout_ms)
-    _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=True)
+    _check_argument(call.args, allow_null=True)
     if call.unset is not msgspec.UNSET:
-        _check_argument(call.unset, MAX_ARGUMENT_DEPTH, ("call", "unset"))
+        _check_argument(call.unset, ("call", "unset"))
         if not all(is_valid_leaf(leaf) for _, leaf in leaves(call.unset)):
             raise InvalidDefinition(("call", "unset"), "is not as the Python client writes it; remove it")
-    if len(msgspec.msgpack.encode(without_defaults(call))) > MAX_TARGET_BYTES:
-        raise InvalidDefinition(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
+    if problem := find_oversized_arguments(call):
+        raise InvalidDefinition(("call", "args"), problem)
     if call.defaults is not msgspec.UNSET:
         _check_defaults(call)
 
@@ -221,8 +222,8 @@ def _check_defaults(call: TaskTarget) -> None:
     keys = ("call", "defaults")
     if call.unset is not msgspec.UNSET:
         raise InvalidDefinition(keys, "cannot be combined with `unset`; remove one")
-    if defaults_bytes(call) > MAX_TARGET_BYTES:
-        raise InvalidDefinition(keys, f"they are longer than {MAX_TARGET_BYTES} bytes; shorten the models' defaults")
+    if problem := find_oversized_defaults(call):
+        raise InvalidDefinition(keys, problem)
     try:
         size = expanded_bytes(call)
     except ValueError as error:
@@ -234,8 +235,8 @@ def _check_defaults(call: TaskTarget) -> None:
 def _check_pod(pod: PodTarget) -> None:
     """Raise `InvalidDefinition` if a pod cannot be stored or could start twice. Kubernetes validates the rest at launch."""
     _check_timeout("pod", pod.timeout_ms)
-    _check_argument(pod.spec or {}, MAX_ARGUMENT_DEPTH, ("pod", "spec"))
-    _check_argument(pod.resources, MAX_ARGUMENT_DEPTH, ("pod", "resources"))
+    _check_argument(pod.spec or {}, ("pod", "spec"))
+    _check_argument(pod.resources, ("pod", "resources"))
     if (violation := first_violation(pod)) is not None:
         keys, problem = violation
         raise InvalidDefinition(("pod", *keys), problem)
@@ -245,21 +246,9 @@ def _check_pod(pod: PodTarget) -> None:
         )
 
 
-def _check_argument(
-    value: object, depth_left: int, keys: tuple[str, ...] = ("call", "args"), *, allow_null: bool = False
-) -> None:
-    """Raise InvalidDefinition for excess nesting or a value that TOML, JSON or msgpack lacks; `allow_null` permits None."""
-    if isinstance(value, dict | list):
-        if depth_left == 0:
-            raise InvalidDefinition(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
-        for each in value.values() if isinstance(value, dict) else value:
-            _check_argument(each, depth_left - 1, keys, allow_null=allow_null)
-    elif value is None and not allow_null:
-        raise InvalidDefinition(keys, "null is not allowed here; omit that key")
-    elif isinstance(value, int) and not -(2**63) <= value < 2**64:
-        raise InvalidDefinition(keys, "an integer exceeds 64 bits; pass it as a string")
-    elif isinstance(value, float) and not math.isfinite(value):
-        raise InvalidDefinition(keys, f"JSON cannot represent {value}; pass it as a string")
+def _check_argument(value: object, keys: tuple[str, ...] = ("call", "args"), *, allow_null: bool = False) -> None:
+    if problem := find_unstorable(value, allow_null=allow_null):
+        raise InvalidDefinition(keys, problem)
 
 
 def calendar_warnings(specs: Iterable[ScheduleSpec], now_ms: int) -> list[str]:

@@ -18,6 +18,7 @@ from fencepost.runner.management.forms.deployment_text import explain_deployment
 from fencepost.runner.management.forms.fact_text import report_sentence
 from fencepost.runner.management.forms.param_text import describe_param_error
 from fencepost.runner.params import ParamError
+from fencepost.worker.protocol.call_limits import MAX_TARGET_BYTES
 from fencepost.worker.protocol.history import ROLLBACK_RECOVERY
 
 _ADVICE: Final = {
@@ -265,6 +266,10 @@ _ADVICE: Final = {
         f"more than {MAX_ROWS} schedules to prune have dependants, or the target of a new schedule",
         "prune one namespace at a time, add the new schedules afterwards, or first remove some with {}",
         "fencepost delete",
+    ),
+    "target_too_large": Advice(
+        f"the target, with its arguments or parameters, is longer than {MAX_TARGET_BYTES} bytes",
+        "store the data elsewhere, and pass its ID",
     ),
     "too_many_dependants": Advice(
         f"more than {MAX_DEPENDANTS} schedules would depend on this one", "make some depend on another schedule"

@@ -26,7 +26,6 @@ from fencepost.runner.checkpoint.limits import (
     DEFAULT_POOL_LIMIT,
     MAX_CHAIN,
     MAX_JITTER_MS,
-    MAX_TARGET_BYTES,
     MAX_WAITING,
     MAX_WINDOW_S,
 )
@@ -38,6 +37,7 @@ from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.commands.record import Limits
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
+from fencepost.worker.protocol.call_limits import MAX_TARGET_BYTES
 from fencepost.worker.protocol.targets import PodTarget
 
 ROOT = Path(__file__).parents[3]

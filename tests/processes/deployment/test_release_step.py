@@ -23,7 +23,7 @@ import fencepost
 fencepost.task("work")(lambda run, since="": None)
 now = datetime.now(UTC).replace(microsecond=0)
 fencepost.schedule("shop/once", "work", at=now + timedelta(hours=1))
-fencepost.schedule("shop/frozen", "work", args={"since": now}, every="1h")
+fencepost.schedule("shop/frozen", "work", args={"since": now.isoformat()}, every="1h")
 fencepost.schedule("shop/stable", "work", every="1h")
 fencepost.schedule("shop/wrong", "work", args={"until": 1}, every="1h")
 """

@@ -58,7 +58,9 @@ class _Mirror(msgspec.Struct):
         values = dict(zip((each.name for each in self.layout.fields), msgspec.structs.astuple(self), strict=True))
         if self.extra is not None:
             values |= {key: _convert(self.extra, each) for key, each in source.items() if key not in values}
-        return self.layout.build(values)
+        record = self.layout.build(values)
+        # A `TypedDict` keeps the caller's order, like any dictionary.
+        return {key: record[key] for key in source if key in record} if isinstance(record, dict) else record
 
 
 def msgspec_converter(annotation: object) -> tuple[Callable[[object], object], dict[str, Any]]:

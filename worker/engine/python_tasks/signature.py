@@ -4,7 +4,6 @@ import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from importlib import import_module
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
@@ -12,8 +11,9 @@ import msgspec
 
 from fencepost.worker.engine.python_tasks.decoders import (
     Decoder,
+    apply_default,
     build_decoder,
-    is_pydantic_field,
+    is_required,
     reject_mixed_validators,
 )
 from fencepost.worker.engine.python_tasks.parameter_form import describe_parameter, within_limits
@@ -201,13 +201,8 @@ def _inspect_parameter(
     task: str, parameter: inspect.Parameter, function: Function, namespace: Namespace, *, was_run: bool
 ) -> _InspectedParameter:
     """Describe a parameter and build its decoder; raise `Unfit` if it needs a value that JSON cannot supply."""
-    annotation = _evaluate_annotation(task, parameter, namespace)
-    required = parameter.default is parameter.empty
-    default_factory = None
-    if is_pydantic_field(parameter.default):
-        pydantic_types = import_module("fencepost.worker.engine.pydantic_types")
-        annotation, default_factory = pydantic_types.apply_field(annotation, parameter.default)
-        required = default_factory is None
+    annotation, default_factory = apply_default(_evaluate_annotation(task, parameter, namespace), parameter.default)
+    required = is_required(parameter)
     reject_mixed_validators(task, parameter.name, annotation)
     try:
         decoder = build_decoder(annotation, function)

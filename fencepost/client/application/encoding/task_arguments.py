@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
-from dataclasses import dataclass, fields, is_dataclass, replace
+from dataclasses import fields, is_dataclass, replace
 from enum import Enum, auto
 from functools import lru_cache, partial, reduce
 from itertools import product
@@ -18,27 +18,25 @@ from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
-from fencepost.client.application.encoding.text_arguments import warn_if_text
+from fencepost.client.application.encoding.changes import BYTES, Change, describe_change, first_change, is_plain_json
+from fencepost.client.application.encoding.imported_task import imported_task
 from fencepost.client.application.encoding.values import (
-    SCALARS,
     Encoded,
     comparable,
     encode,
     flatten,
+    in_given_order,
     is_model,
     mark_computed,
     mark_unset,
     without_unset,
     would_change,
 )
-from fencepost.worker.errors import AnnotationImportError
-from fencepost.worker.task import Function, registered
+from fencepost.worker.task import registered
 from fencepost.worker.task_annotations import require_imports
 lazy from fencepost.worker.engine.python_tasks.decoders import Decoder, build_decoder
-lazy from fencepost.worker.engine.python_tasks.signature import signatures
 
 # ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
-_BYTES: Final = (bytes, bytearray, memoryview)
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
 _NOT_ENTERED_BY_0_5: Final = (set, frozenset, deque)
 
@@ -58,16 +56,20 @@ class _Defaults(Enum):
     ALL = auto()
 
 
-def encode_arguments(task: str, args: Mapping[str, object]) -> dict[str, object]:
-    """Return arguments that `values.to_json` writes as the task reads them, and warn of any that become text.
+def encode_arguments(task: str, args: Mapping[str, object], *, is_input: bool = True) -> dict[str, object]:
+    """Return arguments that `values.to_json` writes as the task reads them.
+
+    Args:
+        is_input: they are input for the task's types, as in a schedule file, so plain JSON is sent without a check.
+            Otherwise they are those of a function call, and each must arrive equal.
 
     Raises:
-        TypeError: an argument would not arrive equal.
+        TypeError: the imported task would reject an argument, or receive it changed.
         ValueError: an argument contains itself.
         ImportError: the encoding depends on a type that needs a lazy import, which fails.
     """
     try:
-        return {name: _encode_argument(task, name, value) for name, value in args.items()}
+        return {name: _encode_argument(task, name, value, is_input=is_input) for name, value in args.items()}
     except RecursionError:
         raise ValueError("a value contains itself or is nested too deeply") from None
 
@@ -78,50 +80,44 @@ def base64_arguments(args: object) -> list[str]:
     return [name for name, each in named if isinstance(each, Encoded) and each.assumes_base64]
 
 
-def _has_bytes_or_records(value: object) -> bool:
-    if type(value) in SCALARS:
-        return False
-    return any(isinstance(each, _BYTES) or _is_record(each) for each in _parts(value))
-
-
-def _encode_argument(task: str, name: str, value: object) -> object:
+def _encode_argument(task: str, name: str, value: object, *, is_input: bool) -> object:
     if isinstance(value, Encoded):
         return value
-    encoded = value
-    if _has_bytes_or_records(value):  # otherwise both libraries read the same JSON
-        encoded = _encode_for_decoder(task, name, value, _parameter_decoder(registered().get(task), name))
-    warn_if_text(task, name, value)
-    return encoded
-
-
-def _encode_for_decoder(task: str, name: str, value: object, decoder: Decoder | None) -> Encoded:
-    if decoder is None:
-        has_bytes = any(isinstance(each, _BYTES) and each for each in _parts(value, stop_at=_instance_decoder))
-        by_class = partial(_flatten_by_class, value, _Defaults.TAGS, text_bytes=False)
-        return _with_defaults(Encoded(value, by_class(_NO_FIELDS), assumes_base64=has_bytes), by_class, None)
-    refusal: TypeError | None = None
-    invalid: list[Encoded] = []
+    is_plain = is_plain_json(value)
+    if is_plain and is_input:
+        return value
+    function = registered().get(task)
+    imported = None if function is None else imported_task(task, function)
+    if imported is None or (decoder := imported.decoder(name)) is None:
+        return _encode_by_class(value)
+    refusals = []
     for encoding in _encodings(value, decoder):
         try:
             flat = encoding(_NO_FIELDS)
         except TypeError as fault:
-            refusal = refusal or fault
+            refusals.append(f"cannot be sent: {fault}")
             continue
-        match _arrives_equal(value, flat, decoder):
-            case True:
-                return _with_defaults(Encoded(value, flat), encoding, decoder)
-            case False:
-                refusal = refusal or would_change(f"argument {name!r} of task {task}")
-            case None if not invalid:
-                invalid.append(_with_defaults(Encoded(value, flat), encoding, None))
+        match _find_problem(value, flat, decoder, is_input=is_input):
             case None:
-                pass
-    if refusal is not None:
-        raise refusal
-    return invalid[0]  # the task may need the defaults; if not, the worker refuses it unless it has another version
+                encoded = Encoded(value, flat)
+                return encoded if is_plain else _with_defaults(encoded, encoding, decoder, is_input=is_input)
+            case Change() if not imported.has_run_time_type(name):
+                refusals.append("would not arrive unchanged: import its annotation's type outside of TYPE_CHECKING")
+            case Change() as change:
+                refusals.append(f"would not arrive unchanged: {describe_change(name, value, change)}")
+            case error:
+                refusals.append(f"is invalid: {error}")
+    raise TypeError(f"argument {name!r} of task {task} {refusals[0]}")
 
 
-def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: Decoder | None) -> Encoded:
+def _encode_by_class(value: object) -> Encoded:
+    """Encode an argument whose annotation is not known."""
+    has_bytes = any(isinstance(each, BYTES) and each for each in _parts(value, stop_at=_instance_decoder))
+    by_class = partial(_flatten_by_class, value, _Defaults.TAGS, text_bytes=False)
+    return _with_defaults(Encoded(value, by_class(_NO_FIELDS), assumes_base64=has_bytes), by_class, None, is_input=True)
+
+
+def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: Decoder | None, *, is_input: bool) -> Encoded:
     """Add the unset fields of its models to an encoded argument.
 
     A default that would not survive validation, such as a `SecretStr` or None for an `int`, stays out.
@@ -130,7 +126,11 @@ def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: Decoder | Non
     def attempt(also: _Fields) -> object:
         with suppress(TypeError):
             flat = encoding(also)
-            return flat if decoder is None or _arrives_equal(encoded.value, flat, decoder) else None
+            return (
+                flat
+                if decoder is None or _find_problem(encoded.value, flat, decoder, is_input=is_input) is None
+                else None
+            )
         return None
 
     models = filter(is_model, _parts(encoded.value))
@@ -176,7 +176,7 @@ def _flatten_by_class(value: object, defaults: _Defaults, also: _Fields, *, text
     """Flatten a value, using pydantic for instances of classes that need it. Other bytes are UTF-8 or Base64."""
 
     def override(part: object) -> object:
-        if text_bytes and isinstance(part, _BYTES):
+        if text_bytes and isinstance(part, BYTES):
             try:
                 return str(part, "utf-8")
             except UnicodeDecodeError:
@@ -198,7 +198,7 @@ def _flatten_instance(value: object, decoder: Decoder, defaults: _Defaults, also
         with suppress(TypeError, ValueError):
             flat = _flatten_marked(value, partial(_flatten_dump, decoder, mode=mode, by_alias=by_alias), level, also)
             forms = [flat, without_unset(flat)] if also and level is not _Defaults.ALL else [flat]
-            if all(_arrives_equal(value, each, decoder) for each in forms):
+            if all(_find_problem(value, each, decoder) is None for each in forms):
                 return flat
     raise would_change(type(value).__name__)
 
@@ -206,7 +206,7 @@ def _flatten_instance(value: object, decoder: Decoder, defaults: _Defaults, also
 def _flatten_dump(decoder: Decoder, value: Any, mode: str, *, by_alias: bool) -> object:
     """Flatten pydantic's dump of a value, without unset fields. Its errors are replaced, since they quote the value."""
     dump = value.model_dump if is_model(value) else partial(decoder.adapter.dump_python, value)
-    with suppress(ValueError):
+    with suppress(ValueError, AttributeError):  # the latter for an instance of another class than the annotation's
         return flatten(dump(mode=mode, by_alias=by_alias, exclude_unset=True, round_trip=True, warnings=False))
     raise would_change(type(value).__name__)
 
@@ -278,55 +278,16 @@ def _fields_always_sent(model: Any, defaults: _Defaults) -> list[str]:
     return [name for name, field in _unset_fields(model).items() if is_sent(name, field)]
 
 
-def _arrives_equal(value: object, flat: object, decoder: Decoder) -> bool | None:
-    """Return whether the decoder rebuilds a value from its encoding; None if it rejects that."""
-    stored = msgspec.json.decode(encode(flat))
+def _find_problem(
+    value: object, flat: object, decoder: Decoder, *, is_input: bool = False
+) -> Change | Exception | None:
+    """Decode an encoding as a worker will; return the decoder's error or the first change, or None if it is faithful."""
+    stored = msgspec.json.decode(encode(in_given_order(flat)))
     try:
         received = decoder.convert(stored)
-    except Exception:  # noqa: BLE001 - validators are user code, and their errors may quote a secret
-        return None
-    return not _Comparison(decoder.classes).differs(value, received, in_record=False)
-
-
-@dataclass(frozen=True, slots=True)
-class _Comparison:
-    """Compares an argument with what the task would receive.
-
-    Plain data is input for the parameter's type, which may convert it. So is an instance of a class that the type does
-    not name. Bytes and instances of `declared` classes must arrive equal.
-    """
-
-    declared: Collection[type]
-
-    def differs(self, sent: Any, received: Any, *, in_record: bool) -> bool:
-        if isinstance(sent, _BYTES):
-            received = received.get_secret_value() if hasattr(received, "get_secret_value") else received
-            return (bytes in self.declared or isinstance(received, _BYTES)) and received != sent
-        if not _is_record(sent):
-            is_leaf = not isinstance(sent, Mapping | list | tuple | set | frozenset)
-            if is_leaf:
-                return in_record and type(sent) is type(received) and comparable(sent) != comparable(received)
-            return self._members_differ(sent, received, in_record=in_record)
-        if type(sent) is not type(received):
-            return type(sent) in self.declared
-        if is_model(sent) or hasattr(sent, "__pydantic_validator__"):
-            return comparable(sent) != comparable(received)
-        pairs = ((getattr(sent, each.name, None), getattr(received, each.name, None)) for each in fields(sent))
-        return any(self.differs(*pair, in_record=True) for pair in pairs)
-
-    def _members_differ(self, sent: Any, received: Any, *, in_record: bool) -> bool:
-        if isinstance(sent, set | frozenset):
-            members = [each for each in sent if type(each) in self.declared]
-            return isinstance(received, Collection) and any(each not in received for each in members)
-        if not isinstance(sent, Mapping):
-            pairs = [*zip(sent, received, strict=False)] if isinstance(received, list | tuple) else []
-        elif isinstance(received, Mapping):
-            if bytes in self.declared and any(isinstance(key, bytes) and key not in received for key in sent):
-                return True
-            pairs = [(each, received[key]) for key, each in sent.items() if key in received]
-        else:
-            pairs = [(each, getattr(received, key)) for key, each in sent.items() if hasattr(received, str(key))]
-        return any(self.differs(*pair, in_record=in_record) for pair in pairs)
+    except Exception as error:  # noqa: BLE001 - validators are user code
+        return error
+    return first_change(value, received, is_input=is_input)
 
 
 def _is_record(value: object) -> bool:
@@ -348,22 +309,6 @@ def _parts(value: Any, stop_at: Callable[[object], object] = lambda _: False) ->
         inner = [*value] if isinstance(value, list | tuple | set | frozenset | deque) else []
     for each in inner:
         yield from _parts(each, stop_at)
-
-
-def _parameter_decoder(function: Function | None, name: str) -> Decoder | None:
-    """Return the decoder of a task's parameter; None if this process does not know one."""
-    try:
-        return None if function is None else _decoders(function).get(name)
-    except AnnotationImportError:  # a worker may be able to import it, and would expect another encoding
-        raise
-    except Exception:  # noqa: BLE001 - an unhashable callable, or a task that no worker would start with
-        return None
-
-
-@lru_cache(maxsize=1_024)
-def _decoders(function: Function) -> Mapping[str, Decoder]:
-    name = next(name for name, each in registered().items() if each == function)
-    return signatures({name: function})[name].decoders
 
 
 def _instance_decoder(value: object) -> Decoder | None:

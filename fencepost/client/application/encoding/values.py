@@ -273,9 +273,12 @@ def _flatten_model(model: Any) -> object:  # noqa: ANN401 - pydantic is optional
 
 def would_change(what: str) -> TypeError:
     """Return the error for a value that its task would not receive equal."""
-    return TypeError(
-        f"{what} would not arrive unchanged, for example because of a secret, an excluded field or a validator that"
-        " changes valid values; pass a dictionary of its input instead"
+    return TypeError(f"{what} would not arrive unchanged: {describe_altered('a field')}")
+
+
+def describe_altered(part: str) -> str:
+    return (
+        f"{part} is secret, private, excluded or changed by a validator; change its type, or submit JSON under `args`"
     )
 
 

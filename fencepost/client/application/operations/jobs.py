@@ -71,13 +71,12 @@ class JobOperations(BaseOperations):
 
         Submitting an `id` again with equal arguments returns the existing job, and neither moves nor restarts it.
 
-        Arguments are sent as JSON, and only the task's annotations restore other types. In a plain `dict`, a `Decimal`,
-        a date or an integer key arrives as text. That logs a warning if this process has imported the task.
+        Arguments are sent as JSON, and only the task's annotations restore other types, such as a `Decimal`.
 
         Args:
             task: `fencepost.call(function, ...)`, which type checkers verify, or the name of a task that you cannot import.
             id: your name for the job, unique in the namespace.
-            args: the arguments of a task that is given by name.
+            args: the arguments of a task that is given by name. The worker converts plain JSON to the annotated types.
             delay: time until the job is due; alternatively `at`. By default it is due now.
             deadline: how long after its due time the job may first start. By default a late job still runs.
             run_timeout: how long each attempt may run.
@@ -95,8 +94,7 @@ class JobOperations(BaseOperations):
 
         Raises:
             Conflict: the `id` is in use with another task or other arguments, or its job was cancelled before it launched.
-            TypeError: an argument has no JSON form, or is bytes, a dataclass or a model that the task declares but would
-                not receive equal. Nothing was submitted.
+            TypeError: a value in `args` has no JSON form, or would not arrive equal. Nothing was submitted.
             ValueError: `idempotent` is True, but the task declares False.
 
         Example:

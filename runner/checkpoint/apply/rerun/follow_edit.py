@@ -14,7 +14,6 @@ from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.runs.new_run import has_definition, redefine_run
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import store_order
-from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -25,6 +24,7 @@ from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.params import ParamError, bind_values, default_target, has_required_params, resolve_values
 from fencepost.worker.protocol import Target
+from fencepost.worker.protocol.call_limits import MAX_TARGET_BYTES
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 

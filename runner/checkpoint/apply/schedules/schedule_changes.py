@@ -41,7 +41,7 @@ from fencepost.runner.checkpoint.apply.schedules import first_watermark, write_s
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import NO_DIGEST, Edit, tombstone_spec
 from fencepost.runner.checkpoint.apply.shift import moves
 from fencepost.runner.checkpoint.apply.webhooks import endpoints
-from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, MAX_WAITING, MAX_WINDOW_S
+from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Replanned, Trigger
@@ -56,6 +56,7 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handle
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
 from fencepost.runner.schedule_spec import AppliedBy, EndpointSpec, PoolSpec, ScheduleSpec, changed_keys
+from fencepost.worker.protocol.call_limits import MAX_TARGET_BYTES
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
