@@ -5951,11 +5951,12 @@ components:
           default: false
         force:
           description: also run occurrences that may already have run (pruned, restored, or served by an earlier
-            definition). It overrides the holder of a period of `once` only if `from` equals `to`.
+            definition). It also runs those beyond `max_runs`. It overrides the holder of a period of `once` only
+            if `from` equals `to`.
           type: boolean
           default: false
         succeeded:
-          description: like `force`, and even if a worker reported after a restore that their work succeeded.
+          description: like `force`, and even if a manual run did their work, or it succeeded in lost history.
           type: boolean
           default: false
         mark:
@@ -9083,14 +9084,13 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
+        period:
+          type: string
         warnings:
-          description: that a run has already succeeded in the period, or that work which is done does not count
-            toward `max_runs`; omitted if there are none.
+          description: that a run has already succeeded in the period; omitted if there are none.
           type: array
           items:
             type: string
-        period:
-          type: string
         manual_runs:
           description: the period's manual runs whose resolution was stored or removed.
           type: array
@@ -9522,11 +9522,6 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/OccurrencesForm'
-        warnings:
-          description: that work which is done does not count toward `max_runs`; omitted if there are none.
-          type: array
-          items:
-            type: string
     RangeResolved:
       description: The occurrences whose resolution was stored or removed, and those that were left.
       type: object
@@ -9558,11 +9553,6 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
-        warnings:
-          description: that work which is done does not count toward `max_runs`; omitted if there are none.
-          type: array
-          items:
-            type: string
     Ready:
       description: The voter is ready; includes the current leader.
       type: object
@@ -9626,7 +9616,7 @@ components:
           - number
           - 'null'
         count:
-          description: the number of further runs or of attempts, or the value of `max_runs`.
+          description: the number of further runs or of attempts.
           type:
           - integer
           - 'null'
@@ -9985,6 +9975,7 @@ components:
           minLength: 1
         succeeded:
           description: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
+            It also overrides `resolved_done`, `partly_done` and `repeats_manual_run`.
           type: boolean
           default: false
         despite_evidence:
@@ -11299,7 +11290,7 @@ components:
           items:
             $ref: '#/components/schemas/CalendarSize'
         planned_runs:
-          description: how many of `max_runs` were planned.
+          description: how many occurrences count toward `max_runs`.
           type: integer
         source:
           description: where it was last applied from, if that was recorded.
@@ -11624,6 +11615,10 @@ components:
           description: present if the run is not Succeeded although its work reported success, was in flight or
             is resolved as done, so that a rerun needs `succeeded`.
           type: boolean
+        repeats:
+          description: present if a rerun needs `succeeded`, because it would repeat work that is `partly_done`,
+            that a `manual_run` has done or is doing, or that of a `dependant`'s manual run.
+          type: string
         has_older_events:
           description: present if there are more, which GET /v1/events lists.
           type: boolean

@@ -84,7 +84,7 @@ def needed_override(run: ShowForm) -> str | None:
     """Return the flag that a rerun needs, and for which no answer stands."""
     if run.endpoint:
         return None
-    if may_be_complete(run):
+    if may_be_complete(run) or run.repeats:
         return "--succeeded"
     return "--force" if run.restored else None
 

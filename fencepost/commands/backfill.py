@@ -27,9 +27,12 @@ def register(commands: Commands) -> None:
     backfill.add_argument("--include-skipped", action="store_true", help=description)
     description = (
         "also run occurrences that MAY ALREADY HAVE RUN: pruned, before a restore, or served by an earlier trigger"
+        "; and those beyond max_runs"
     )
     backfill.add_argument("--force", action="store_true", help=description)
-    description = "like --force, and even if a worker reported after a restore that their work succeeded"
+    description = (
+        "like --force, and even if a manual run did their work, or a worker reported its success after a restore"
+    )
     backfill.add_argument("--succeeded", action="store_true", help=description)
     backfill.add_argument(
         "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"

@@ -31,7 +31,8 @@ def register(commands: Commands) -> None:
     rerun.add_argument(
         "--succeeded",
         action="store_true",
-        help="allow rerunning work that reported success, even after a stop request, or a RUN that is resolved as done",
+        help="allow rerunning work that reported success or is partly done, or a RUN that is resolved as done"
+        " or that a manual run has made up for",
     )
     rerun.add_argument(
         "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"

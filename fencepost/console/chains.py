@@ -13,7 +13,7 @@ from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED
 from fencepost.models.outstanding.resolutions import DONE
 from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import RunForm, ShowForm
-from fencepost.models.schedules import BackfillForm
+from fencepost.models.schedules import REPEATS_MANUAL_RUN, BackfillForm
 
 Fetch: TypeAlias = Callable[[Read[Any]], Awaitable[Fetched[Any]]]
 
@@ -107,7 +107,8 @@ async def find_twins(runs: Sequence[RunForm], fetch: Fetch) -> set[str]:
 async def check_backfill(preview: BackfillForm, fetch: Fetch) -> ChainCheck:
     if preview.awaits_run:
         return ChainCheck(review.describe_awaited(preview.awaits_run), preview.awaits_run)
-    return ChainCheck(doubted=await _find_doubted(preview.reasons or (), preview.creates, fetch))
+    times = preview.creates or [each.scheduled_for for each in preview.left if each.why == REPEATS_MANUAL_RUN]
+    return ChainCheck(doubted=await _find_doubted(preview.reasons or (), times, fetch))
 
 
 async def _find_doubted(reasons: Iterable[ReasonForm], times: Sequence[str], fetch: Fetch) -> list[Doubted]:

@@ -369,6 +369,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
         may_be_complete: present if the run is not Succeeded although its work reported success, was in flight or is
             resolved as done, so that a rerun needs `succeeded`.
+        repeats: present if a rerun needs `succeeded`, because it would repeat work that is `partly_done`, that a
+            `manual_run` has done or is doing, or that of a `dependant`'s manual run.
         definition_changed: present if its schedule's target, pool, `retry`, `on_unknown` or `idempotent` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
         pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
@@ -401,6 +403,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     maybe_delivered: bool = False
     log_url: str | UnsetType = UNSET
     may_be_complete: bool | UnsetType = UNSET
+    repeats: str | UnsetType = UNSET
     has_older_events: bool | UnsetType = UNSET
     queued: QueuedRuns | UnsetType = UNSET
     pool_queue: PoolQueue | UnsetType = UNSET
@@ -469,6 +472,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
     Attributes:
         succeeded: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
+            It also overrides `resolved_done`, `partly_done` and `repeats_manual_run`.
         despite_evidence: why the job has stopped although the last report shows it alive.
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
         timeout_ms: how long each later attempt of the run may take, in place of the timeout that it was created with.

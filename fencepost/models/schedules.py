@@ -26,6 +26,8 @@ _LATEST_STARTS: Final[dict[DefaultWindow, str]] = {
     "hour_unless_queued": "up to 1 h late, not counting a wait behind Active runs",
     "next_occurrence": "until the next occurrence is due",
 }
+MAX_RUNS: Final = "max_runs"
+REPEATS_MANUAL_RUN: Final = "repeats_manual_run"
 REPLAYABLE: Final = ("overlap", "queue_full", "missed_window", "superseded", "frozen")
 """Skip reasons that `--include-skipped` replays. The state machine uses these, so a change needs a cluster version."""
 MAY_HAVE_RUN_REASONS: Final = ("pruned", "restored", "earlier_definition")
@@ -207,7 +209,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     Attributes:
         endpoint: destination of a webhook or remote job.
         task: name of the Python task.
-        planned_runs: how many of `max_runs` were planned.
+        planned_runs: how many occurrences count toward `max_runs`.
         anchor: start time of the interval.
         attempts: maximum number of launches; null for no limit.
         next: next occurrence that will run; null if the schedule is blocked or has none left.
@@ -436,8 +438,9 @@ class BackfillBody(
         dry_run: report the effect on each occurrence without changing anything.
         include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
         force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
-            It overrides the holder of a period of `once` only if `from` equals `to`.
-        succeeded: like `force`, and even if a worker reported after a restore that their work succeeded.
+            It also runs those beyond `max_runs`. It overrides the holder of a period of `once` only if `from` equals
+            `to`.
+        succeeded: like `force`, and even if a manual run did their work, or it succeeded in lost history.
         mark: of the offered action. The request is refused with `outdated` if its work has changed since.
     """
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.log import get_logger
+from fencepost.runner.checkpoint.apply.runs.run_limit import RESUMED
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential, SetWorkerPools
@@ -238,6 +239,8 @@ class OwnedEpoch:
         elif self.fire_times.postponed:
             for schedule_id in _changed_schedules(result):  # its overlap slot may be free now
                 self.fire_times.resume(schedule_id)
+        if resumed := [key.removeprefix(RESUMED) for key in result.changed if key.startswith(RESUMED)]:
+            self.fire_times.invalidate(resumed)
         if type(op) in _MAY_ADD_PAST_OCCURRENCES:
             self.backlogs.record_edits(_changed_schedules(result), self.now_ms)
         if type(op) not in WORKER_OPS:

@@ -27,9 +27,10 @@ from fencepost.runner.calendar import (
     timing_of,
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
+from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.records import Head, Schedule
-from fencepost.runner.checkpoint.states.occurrence import DELIBERATE
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED
 from fencepost.runner.checkpoint.tables.schedules.planned import Need, need_of
 from fencepost.runner.planning.late_starts import catch_up_at, late_deadline_ms
 from fencepost.runner.planning.shift.moved_plans import next_due_ms, plan_moved
@@ -331,7 +332,8 @@ def _consecutive_plans(
             return plans, True  # reported through its fire time; allow the edit that fixes it
         reaches_omission = _omitted_after(row, watermark_ms) != _omitted_after(row, step.until_ms)
         if step.missed or step.due or reaches_omission or watermark_ms < step.until_ms < now_ms:
-            planned = (watermark_ms, step.until_ms, step.missed, step.due, step.caught_up, delayed)
+            missed = _split_at_limit(row, timing, step.missed, [each.op for each in plans])
+            planned = (watermark_ms, step.until_ms, missed, step.due, step.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned, last_deadline_ms=deadline_ms)
             if row.spec.once and (missed_times := _times_inside(timing, step.missed)):
                 op = replace(op, missed_times=missed_times)
@@ -354,6 +356,26 @@ def _moved_plan(
     except BadExpression:
         return [], True
     return [] if op is None else [Planned(op, None)], reached
+
+
+def _split_at_limit(
+    row: Schedule, timing: Timing, missed: tuple[Missed, ...], earlier: Sequence[Materialise]
+) -> tuple[Missed, ...]:
+    """Split the range in which required work reaches `max_runs`. The state machine can stop only between ranges."""
+    if row.spec.max_runs is None or not row.spec.is_required:
+        return missed
+    counted = [each.count for op in earlier for each in op.missed if each.reason not in DELIBERATE]
+    left = row.spec.max_runs - row.planned_runs - sum(counted) - sum(len(op.due) for op in earlier)
+    for n, each in enumerate(missed):
+        if each.reason in DELIBERATE:
+            continue
+        if each.reason != RESTORED and 0 < left < each.count and left <= MAX_WAITING:
+            last, following = islice(occurrences(timing, each.first_ms - 1), left - 1, left + 1)
+            within = replace(each, last_ms=last.at_ms, count=left)
+            beyond = replace(each, first_ms=following.at_ms, count=each.count - left)
+            return *missed[:n], within, beyond, *missed[n + 1 :]
+        left -= each.count
+    return missed
 
 
 def _times_inside(timing: Timing, missed: Sequence[Missed]) -> tuple[int, ...]:

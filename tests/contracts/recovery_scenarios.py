@@ -246,7 +246,7 @@ async def stopped_payouts() -> Rig:
 
 async def reasons_for_caution() -> Rig:
     """Fail a payout, and then give it and its dependant reasons with every kind of fact."""
-    site = await site_with(schedule(idempotent=False), schedule("mail", after="payout"))
+    site = await site_with(schedule(idempotent=False), schedule("mail", after="payout", **occurrences.HARMLESS))
     failed = site.launch(site.due(1))
     async with serving(site.voter) as at:
         await at.ask(200, "GET /v1/schedules?schedule=demo/mail")
@@ -291,7 +291,7 @@ async def recovering_schedule() -> Rig:
 
 
 async def resolved_instalment() -> Rig:
-    """Resolve a skip that `max_runs` does not count, which outdates the backfill that was offered for it."""
+    """Resolve a skipped instalment, which outdates the backfill that was offered for it."""
     site = await site_with(schedule(max_runs=3))
     site.skip(1, 1)
     span = {"namespace": "demo", "name": schedule()["name"], "from": site.at(1), "to": site.at(1)}
@@ -306,6 +306,9 @@ async def resolved_instalment() -> Rig:
         period = {"namespace": "demo", "name": "rent", "period": site.at(minute)[:10], "outcome": "done"}
         await at.ask(200, "POST /v1/resolve/period?because=paid", period, key=site.key())
         await at.ask(200, "POST /v1/resolve/period?because=bounced", period | {"outcome": "undo"}, key=site.key())
+        site.succeed(site.due(minute + 24 * 60, "rent"))
+        paid = period | {"period": site.at(minute + 24 * 60)[:10]}
+        await at.ask(200, "POST /v1/resolve/period?because=paid", paid, key=site.key())
     return at
 
 

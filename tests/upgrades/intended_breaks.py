@@ -9,6 +9,8 @@ _KILLED_PROCESSES = {r".*(200|answer|-> )\.killed_processes\b": "no list that on
 INTENDED_BREAKS: dict[str, dict[str, str]] = {
     "declared": {
         **_KILLED_PROCESSES,
+        r".*(/resolve/range 200|\.resolve_range\(\))\.warnings": "no warning that `max_runs` has made needless",
+        r"python fencepost\.Resolve(Range|Period)Result\((5: )?warnings": "likewise; a period keeps its own",
         r"cli restore --freeze": "no option that has no effect",
     },
     "observed": {

@@ -27,7 +27,8 @@ def clauses_of(released):
 @pytest.mark.parametrize("max_pieces", [3, pytest.param(len(DIMENSIONS), marks=pytest.mark.exhaustive)])
 def test_the_only_differences_are_added_reasons(max_pieces):
     for combination, (released, may_have_run) in zip(combinations(), read_decisions(), strict=True):
-        if len(combination) - combination.count({}) > max_pieces:
+        # `max_runs` is no caution any more, because skips and backfills count toward it.
+        if len(combination) - combination.count({}) > max_pieces or {"max_runs": 3} in combination:
             continue
         doubt = caution.decide(
             evidence_of(combination, caution, lambda *other: {"other_runs": [caution.OtherRun(*other)]}, RunSummary)

@@ -3,8 +3,9 @@
 Release 0.12.0 runs them too, so they use only what it had.
 """
 
+from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
-from tests.support.checkpoint import spec, webhook_checkpoint
+from tests.support.checkpoint import owned_checkpoint, spec, webhook_checkpoint
 from tests.support.jobs import submit
 from tests.upgrades.scenario_steps import launch, switch
 
@@ -36,7 +37,14 @@ def cancelled_job_is_submitted_again():
     submit(driver)
 
 
+def outstanding_skip_meets_max_runs():
+    driver = owned_checkpoint(spec(max_runs=1, required=True))
+    driver.now_ms = 2_000
+    driver.materialise(2_000, missed=(Missed(1_000, 1_000, 1, "missed_window"),))
+
+
 SCENARIOS = {
+    outstanding_skip_meets_max_runs: [()],
     cancelled_job_is_submitted_again: [()],
     pause_is_given_an_end: [()],
     unsorted_arguments_are_stored: [()],

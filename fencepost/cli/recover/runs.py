@@ -62,7 +62,7 @@ from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
 from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED
-from fencepost.models.outstanding.resolutions import RESOLVABLE, RESOLVE, ResolveBody
+from fencepost.models.outstanding.resolutions import PARTLY_DONE, RESOLVABLE, RESOLVE, ResolveBody
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.rerun.marks import OUTDATED, Mark
 from fencepost.models.runs import RERUN, RerunBody, ShowForm
@@ -385,7 +385,10 @@ def _describe_settled(run: ShowForm) -> str:
 def _describe_override(run: ShowForm) -> Iterator[Part]:
     if review.is_blocked_by_period(run):
         yield from _describe_hold(run)
-    elif (flag := review.needed_override(run)) is not None:
+    elif run.repeats == PARTLY_DONE:
+        yield 'A rerun would repeat the part that was done. Do the rest by hand, and then answer "done".'
+    # A dependant's manual run gets a question of its own.
+    elif flag := review.needed_override(replace(run, repeats=UNSET) if run.repeats == "dependant" else run):
         guide = RESTORE_GUIDE if run.restored else OVERRIDES
         yield f"Running {written_name(run)} again needs an override; see {guide}. If its effects are missing:"
         rerun = ActionForm(verb="rerun", run_id=run.run_id, mark=run.mark or UNSET)

@@ -33,6 +33,7 @@ from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     MAY_HAVE_RUN_REASONS,
     NOT_SUCCEEDED,
+    REPEATS_MANUAL_RUN,
     BackfillBody,
     BackfillForm,
 )
@@ -120,11 +121,13 @@ def _divide(session: Session, skip: RangeForm) -> list[Span]:
                 return whole
             rest = [Span(skip, times[-1], head.last, skip.count - MAX_LISTED)]
             head = Span(skip, head.first, times[-2], MAX_LISTED)
-        times = session.read(api.preview_backfill(head.backfill())).creates
+        preview = session.read(api.preview_backfill(head.backfill()))
     except NoResponse:
         raise
     except Failure:  # the question shows the refusal
         return whole
+    repeats = (each.scheduled_for for each in preview.left if each.why == REPEATS_MANUAL_RUN)
+    times = sorted([*preview.creates, *repeats], key=parse_time)
     return [*(Span(skip, at, at) for at in times), *rest] if len(times) == head.size else whole
 
 
@@ -226,23 +229,25 @@ class SkipTopic:
             if span.first != span.skip.scheduled_for and span.size > MAX_LISTED:
                 paragraph = [f"{cannot_run} Once the earlier ones are settled, the next call offers {MAX_LISTED} more."]
             return BackfillForm(creates=[], left=[]), paragraph
-        if preview.creates:
-            return preview, ()
+        return preview, () if preview.creates else self._describe_obstacle(span, preview, cannot_run)
+
+    def _describe_obstacle(self, span: Span, preview: BackfillForm, cannot_run: str) -> Sequence[Part]:
+        """Return why a backfill would run nothing."""
         if _lacks_upstream(preview):
-            return preview, [
-                f"It can run only once {self._upstream} has succeeded for that time, or is recorded as done."
-            ]
+            return [f"It can run only once {self._upstream} has succeeded for that time, or is recorded as done."]
         reasons = {each.why for each in preview.left}
+        if REPEATS_MANUAL_RUN in reasons:
+            if doubted_dependants(preview.reasons or ()):
+                return ()  # the answer "run" asks about them, and resolving them lets it run
+            return [f"{cannot_run} A manual run has done or is doing that work; see {OVERRIDES}."]
         if reasons.isdisjoint(MAY_HAVE_RUN_REASONS):
-            why = f"fencepost why {span.selector}"
-            return preview, (f"{cannot_run} For the reason:", ShellCommand(f"  {why}"))
+            return f"{cannot_run} For the reason:", ShellCommand(f"  fencepost why {span.selector}")
         guide = RESTORE_GUIDE if "restored" in reasons else OVERRIDES
         forced = span._replace(mark=preview.mark or None).forced_backfill()
         check = f"It may already have run; see {guide}. If its effects are missing"
         if reasons == {"earlier_definition"}:  # a search for this occurrence's own time or key would find nothing
             check = f"Its work may have run at another time; see {guide}. If its period needs one more run"
-        advice = f"{cannot_run} {check}, preview the override:"
-        return preview, (advice, ShellCommand(f"  {forced.command} --dry-run"))
+        return f"{cannot_run} {check}, preview the override:", ShellCommand(f"  {forced.command} --dry-run")
 
     def headline(self, items: Sequence[Item[Span]]) -> Part:
         skip, count = items[0].work.skip, sum(each.count for each in items)
@@ -305,7 +310,7 @@ class SkipTopic:
         else:
             resolve = RESOLVE_RANGE.call(span.resolution(answer.outcome, unless_resolved=not span.skip.resolution))
             resolved = session.client.change(resolve, session.new_key(), answer.because).value
-            count, warnings = sum(each.count for each in resolved.changed), resolved.warnings
+            count, warnings = sum(each.count for each in resolved.changed), []
             session.note_dependants(resolved.actions)
         if count:
             work = span.label if count == span.size else f"{count} of the {span.label}"

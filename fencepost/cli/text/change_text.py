@@ -18,7 +18,7 @@ from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSch
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.jobs import JobChanged
 from fencepost.models.once import PERIOD_HELD, PERIOD_POSSIBLY_HELD, UPSTREAM_SETTLED
-from fencepost.models.outstanding.resolutions import RESOLVED_REASONS, RangeResolved, Resolved
+from fencepost.models.outstanding.resolutions import PARTLY_DONE, RESOLVED_REASONS, RangeResolved, Resolved
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.recovery.attestations import (
     Attested,
@@ -30,7 +30,9 @@ from fencepost.models.recovery.attestations import (
 )
 from fencepost.models.runs import RunMoved
 from fencepost.models.schedules import (
+    MAX_RUNS,
     MAY_HAVE_RUN_REASONS,
+    REPEATS_MANUAL_RUN,
     REPLAYABLE,
     Backfilled,
     BackfillForm,
@@ -51,6 +53,9 @@ _OMITTED: Final = {
     "period_possibly_held": "its period may have had a run",
     "has_succeeded": "a worker reported that its work succeeded",
     "still_alive": "a worker is still running it",
+    REPEATS_MANUAL_RUN: "a manual run has done or is doing its work, or that of a dependant",
+    MAX_RUNS: "beyond the schedule's max_runs",
+    PARTLY_DONE: "reported as partly done",
     "resolved_done": "resolved as done",
     "resolved_not_needed": "resolved as not needed",
 }
@@ -279,6 +284,8 @@ def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
     for reasons, hint in (
         ((*REPLAYABLE, UPSTREAM_SETTLED), "skipped; add --include-skipped to run"),
         (RESOLVED_REASONS, "resolved; if that was a mistake, use `fencepost resolve --undo` before you run"),
+        ((REPEATS_MANUAL_RUN, PARTLY_DONE), "would repeat work; resolve what is done, or add --succeeded to run"),
+        ((MAX_RUNS,), "beyond max_runs; raise that limit, or add --force to run"),
         ((PERIOD_HELD,), "in a held period; check the holder's effects before you name one alone with --force to run"),
         (
             (*MAY_HAVE_RUN_REASONS, PERIOD_POSSIBLY_HELD),

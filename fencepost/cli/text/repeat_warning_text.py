@@ -49,7 +49,7 @@ def _offers_rerun(details: ShowForm) -> bool:
         return False
     if details.outstanding or details.resolution:  # the voter has advice for it, or a person has decided
         return False
-    may_need_override = details.restored or details.still_running or may_be_complete(details)
+    may_need_override = details.restored or details.still_running or details.repeats or may_be_complete(details)
     return not may_need_override
 
 

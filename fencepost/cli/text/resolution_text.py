@@ -33,13 +33,13 @@ def format_resolved(result: Resolved | RangeResolved) -> Page:
         return [Good(f"done{again}"), *_period_lines(result), *_warnings(result), *hints]
     if isinstance(result, RangeResolved):
         status = Good(f"done{again}") if result.changed else Bad(f"nothing was changed{again}")
-        return [status, *_range_lines(result, "changed", "left"), *_warnings(result), *hints]
+        return [status, *_range_lines(result, "changed", "left"), *hints]
     change = "is no longer resolved" if result.resolution is None else f"is {result.resolution.summary}"
     return [Good(f"done{again}"), f"run {result.run_id} ({result.state}) {change}", *hints]
 
 
 def range_preview(preview: RangePreview) -> Page:
-    lines = [*_range_lines(preview, "would change", "would leave"), *_warnings(preview)]
+    lines = list(_range_lines(preview, "would change", "would leave"))
     return lines if preview.changed else [Bad("nothing would be changed"), *lines]
 
 
@@ -75,7 +75,7 @@ def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) 
         yield "no unsuccessful occurrences in this range"
 
 
-def _warnings(result: RangePreview | RangeResolved) -> list[Part]:
+def _warnings(result: PeriodResolved) -> list[Part]:
     return [Bad(f"warning: {warning}") for warning in result.warnings or ()]
 
 

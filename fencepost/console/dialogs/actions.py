@@ -28,6 +28,7 @@ from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     DISABLE_SCHEDULE,
     ENABLE_SCHEDULE,
+    REPEATS_MANUAL_RUN,
     TRIGGER_SCHEDULE,
     BackfillBody,
     Backfilled,
@@ -283,6 +284,8 @@ def _describe_warnings(result: RunMoved | Backfilled | ScheduleSwitched) -> str:
 
 def _describe_backfill(result: Backfilled) -> str:
     queued = f"{plural(len(result.runs), 'run is', 'runs are')} queued, oldest first."
+    if count := sum(each.why == REPEATS_MANUAL_RUN for each in result.left):
+        queued += f" {plural(count, 'occurrence is', 'occurrences are')} left out, so that no manual run is repeated."
     return f"{queued} {_describe_warnings(result)}".rstrip()
 
 

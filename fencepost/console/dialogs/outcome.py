@@ -50,6 +50,7 @@ _FINAL_REFUSALS: Final = frozenset(
 _IN_TERMS_OF_THE_FORM: Final = {
     "until_has_passed": "The time in Until is in the past. Choose a later one, or leave it empty.",
     "has_succeeded": "The work is or may be complete by now. To repeat it, open this dialog again and confirm that.",
+    "partly_done": "The work is now reported as partly done. Do the rest by hand, and then resolve it.",
     "resolved_done": "The work is now resolved as done. To repeat it, open this dialog again and confirm that.",
 }
 """For the refusals whose messages name options of the CLI."""

@@ -63,10 +63,10 @@ def describe_run(result: Resolved) -> str:
 def describe_range(result: RangeResolved) -> str:
     left = f" {plural(_count(result.left), 'other is', 'others are')} unchanged." if result.left else ""
     changed = plural(_count(result.changed), "occurrence is", "occurrences are")
-    return f"{changed} updated.{left}{_warnings(result)} {describe_dependants(offer_backfills(result))}".rstrip()
+    return f"{changed} updated.{left} {describe_dependants(offer_backfills(result))}".rstrip()
 
 
-def _warnings(result: RangeResolved) -> str:
+def _warnings(result: PeriodResolved) -> str:
     return "".join(f" Warning: {each}." for each in result.warnings or ())
 
 
@@ -74,7 +74,7 @@ def describe_period(result: PeriodResolved) -> str:
     effect = f"The occurrence due {result.skips} will be skipped." if result.skips else ""
     if result.outstanding:
         effect = f"The occurrence due {result.outstanding} is now outstanding."
-    details = f" {describe_range(result)}" if result.changed or result.left else _warnings(result)
+    details = _warnings(result) + (f" {describe_range(result)}" if result.changed or result.left else "")
     return f"{effect}{details}".strip()
 
 

@@ -139,16 +139,11 @@ class OccurrencesForm(Struct, frozen=True, rename={"first": "from", "last": "to"
 
 
 class RangePreview(Struct, frozen=True, kw_only=True):
-    """The result of a dry run, which changes nothing.
-
-    Attributes:
-        warnings: that work which is done does not count toward `max_runs`; omitted if there are none.
-    """
+    """The result of a dry run, which changes nothing."""
 
     dry_run: Literal[True] = True
     changed: list[OccurrencesForm]
     left: list[OccurrencesForm]
-    warnings: list[str] | UnsetType = UNSET
 
 
 class RangeResolved(Decided):
@@ -157,14 +152,12 @@ class RangeResolved(Decided):
     Attributes:
         commands: the backfills that run the dependants of work that is done.
         actions: `commands` as fields, each with its caution.
-        warnings: that work which is done does not count toward `max_runs`; omitted if there are none.
     """
 
     changed: list[OccurrencesForm]
     left: list[OccurrencesForm]
     commands: list[str] = field(default_factory=list)
     actions: list[ActionForm] = field(default_factory=list)
-    warnings: list[str] | UnsetType = UNSET
 
 
 class ResolvePeriodBody(ScheduleName, frozen=True, forbid_unknown_fields=True):
@@ -183,14 +176,14 @@ class PeriodResolved(RangeResolved, kw_only=True):
     """The period whose resolution was stored or removed. `changed` includes its scheduled runs, with their states.
 
     Attributes:
-        warnings: that a run has already succeeded in the period, or that work which is done does not count toward
-            `max_runs`; omitted if there are none.
+        warnings: that a run has already succeeded in the period; omitted if there are none.
         manual_runs: the period's manual runs whose resolution was stored or removed.
         skips: the time of its coming occurrence, which will be skipped; omitted if there is none.
         outstanding: the time of its past occurrence, if that is outstanding after an undo; otherwise omitted.
     """
 
     period: str
+    warnings: list[str] | UnsetType = UNSET
     manual_runs: list[str]
     skips: str | UnsetType = UNSET
     outstanding: str | UnsetType = UNSET

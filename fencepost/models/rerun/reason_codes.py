@@ -55,10 +55,6 @@ _HISTORY: Final = {
         "The work is older than `retention`, which may have pruned a manual run.",
         "The schedule's history of that time has been pruned; a manual run may have done this work.",
     ),
-    "max_runs": Code(
-        "The schedule has `max_runs`. Skips and backfills do not count toward it, so a later run takes their place.",
-        "The schedule has max_runs = {count}; another run may take the place of this work.",
-    ),
     "more_dependants": Code(
         "A success would start too many dependants to search.",
         "Its success starts its dependants, whose work a manual run may have done.",

@@ -19,7 +19,7 @@ class ReasonForm(Struct, frozen=True, omit_defaults=True):
         before_rewind: `at` is the time of a later clock rewind, which replaced the event's own.
         attempt: the number of one of the work's own attempts.
         duration_s: how long that attempt ran, or the age of the backup.
-        count: the number of further runs or of attempts, or the value of `max_runs`.
+        count: the number of further runs or of attempts.
         succeeded: how many of the further runs succeeded or are resolved as done.
         keys: the edited keys of the schedule file.
         holder: the run or resolution that holds the work's period of `once`, in words.

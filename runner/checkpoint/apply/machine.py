@@ -39,7 +39,16 @@ from fencepost.runner.checkpoint.apply.outstanding import deadlines, resolve, re
 from fencepost.runner.checkpoint.apply.recovery import attestation, backups, freeze, rewind
 from fencepost.runner.checkpoint.apply.rerun import backfill, follow_edit, reopen
 from fencepost.runner.checkpoint.apply.retries import retry_now
-from fencepost.runner.checkpoint.apply.runs import admission, adoption, cancel, drain, materialise, prune, reports
+from fencepost.runner.checkpoint.apply.runs import (
+    admission,
+    adoption,
+    cancel,
+    drain,
+    materialise,
+    prune,
+    reports,
+    run_limit,
+)
 from fencepost.runner.checkpoint.apply.schedules import pause, pin_zone, schedule_changes
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import require_by_task
 from fencepost.runner.checkpoint.apply.webhooks import endpoints, redeliver
@@ -319,6 +328,8 @@ def _follow_changes(commit: Commit, result: OpResult) -> OpResult:
     if commit.changed_holders:
         judge_surplus_skips(commit)
         inherited_skips.follow_skips(commit)
+    if commit.cache.skips_to_count or commit.cache.count_changes:
+        run_limit.recount(commit)
     return _follow_changes(commit, result) if commit.changed_periods else result
 
 

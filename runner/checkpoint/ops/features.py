@@ -225,6 +225,8 @@ class Feature(Enum):
 
     PIPEFAIL = 13
     """A command can run its shell line with `pipefail`."""
+    COUNTED_SKIPS = 13
+    """A skip counts toward `max_runs` while it is outstanding, backfilled or resolved as done."""
     UNSENT_DELIVERIES = 13
     """The result of submitting or cancelling a webhook job does not count `no_connection` as a possible delivery."""
     ORDERED_ARGUMENTS = 13

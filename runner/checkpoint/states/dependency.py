@@ -102,6 +102,7 @@ class Records(Struct, frozen=True, kw_only=True):
         verdict: its class; None unless `needs_verdict`.
         leads_to_required: the dependant is required, or one downstream is. It is read only if there is a predecessor.
         is_surplus: see `tables.deployment.surplus`. It is read only after a success.
+        is_counted: the dependant has reached `max_runs`, but this occurrence's outstanding skip is part of that count.
     """
 
     has_run: bool
@@ -109,6 +110,7 @@ class Records(Struct, frozen=True, kw_only=True):
     verdict: Verdict | None
     leads_to_required: bool = False
     is_surplus: bool = False
+    is_counted: bool = False
 
 
 class Action(Enum):
@@ -148,7 +150,7 @@ def needs_verdict(dependant: Schedule, upstream: Upstream) -> bool:
 
 def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records, version: int) -> Decision:
     """Return what happens to a dependent occurrence, by the rules of a cluster version."""
-    if not is_followed(dependant, upstream, version) or _is_resolved(records):
+    if not is_followed(dependant, upstream, version, is_counted=records.is_counted) or _is_resolved(records):
         return _NOTHING
     if _may_replay(dependant, upstream, records, version):
         return Decision(Action.REPLAY)
@@ -166,9 +168,9 @@ def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records
     return Decision(Action.SKIP, reason) if enclosing is None else _NOTHING
 
 
-def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
-    """Return whether the upstream run concerns the dependant at all."""
-    if dependant.reached_max_runs:
+def is_followed(dependant: Schedule, upstream: Upstream, version: int, *, is_counted: bool = False) -> bool:
+    """Return whether the upstream run concerns the dependant at all. `is_counted` is as in `Records`."""
+    if dependant.reached_max_runs and not is_counted:
         return False
     # A paused dependant records only the successes that it leaves out.
     records_pause = upstream.succeeded and Feature.RECORDED_DEPENDANTS.is_in(version)

@@ -1,6 +1,7 @@
 """A write-behind cache of the checkpoint's rows."""
 
 import sqlite3
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final, Unpack
 
@@ -51,7 +52,7 @@ _EXTEND_SKIP: Final = (
 _MARK_SKIP: Final = (
     "UPDATE skips SET outstanding_revision = ?, retained_from_ms = ? WHERE schedule_id = ? AND first_ms = ?"
 )
-_DROP_SKIP: Final = "DELETE FROM skips WHERE schedule_id = ? AND first_ms = ?"
+_DROP_SKIP: Final = "DELETE FROM skips WHERE schedule_id = ? AND first_ms = ? RETURNING counted"
 _DELETE_EVENT: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
 
 
@@ -64,6 +65,8 @@ class Cache:
         credentials_changed: set by an operation that changed credentials.
         unused: what `look_up_submissions` found free, less what has been taken since.
         dropped_skips: the ranges that the current operation has deleted or split, by schedule ID and first time.
+        skips_to_count: likewise the ranges that it has written, if they may count toward `max_runs`.
+        count_changes: by schedule ID, what it has yet to add to `planned_runs`.
     """
 
     def __init__(self, db: sqlite3.Connection, open_attempts: OpenAttempts, run_counts: RunCounts) -> None:
@@ -83,6 +86,8 @@ class Cache:
         self.unused = Unused()
         self.credentials_changed = False
         self.dropped_skips: dict[tuple[str, int], SkipRange] = {}
+        self.skips_to_count: set[tuple[str, int]] = set()
+        self.count_changes: Counter[str] = Counter()
 
     @property
     def db(self) -> sqlite3.Connection:
@@ -409,12 +414,16 @@ class Cache:
         """Insert a skip range immediately."""
         writing.SKIPS.insert(self.db, (skip,))
         self._update_outstanding(skip)
+        if skip.counted is not None:  # it is part of a range that was dropped
+            self.count_changes[skip.schedule_id] += skip.counted
+        self._note_skip(skip, skip.first_ms)
 
     def buffer_skip(self, skip: SkipRange) -> None:
         """Add a skip range; the next flush inserts it."""
         key = (skip.schedule_id, skip.first_ms)
         assert key not in self._changes.skips, "two skip ranges start at the same time"
         self._changes.skips[key] = skip
+        self._note_skip(skip, skip.first_ms)
         self._update_outstanding(skip)
 
     def extend_skip(self, first_ms: int, skip: SkipRange) -> bool:
@@ -428,6 +437,7 @@ class Cache:
             extended = queries.skip_at(self.db, skip.schedule_id, first_ms)
             assert extended is not None, "it was updated a moment ago"
             outstanding_rows.update(self.db, extended)
+            self._note_skip(skip, first_ms)
         return is_extended
 
     def put_skip_marks(self, skip: SkipRange) -> None:
@@ -435,11 +445,18 @@ class Cache:
         marks = (skip.outstanding_revision, skip.retained_from_ms)
         self.tables().execute(_MARK_SKIP, (*marks, skip.schedule_id, skip.first_ms))
         self._update_outstanding(skip)
+        self._note_skip(skip, skip.first_ms)
+
+    def _note_skip(self, skip: SkipRange, first_ms: int) -> None:
+        schedule = self.schedule(skip.schedule_id)
+        if skip.counted is not None or (schedule is not None and schedule.spec.max_runs is not None):
+            self.skips_to_count.add((skip.schedule_id, first_ms))
 
     def drop_skip(self, skip: SkipRange, *, with_event: bool = True) -> None:
         """Flush, then delete a skip range and, if `with_event`, its audit event."""
         db = self.tables()
-        db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms))
+        for (counted,) in db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms)).fetchall():
+            self.count_changes[skip.schedule_id] -= counted or 0
         if with_event:
             db.execute(_DELETE_EVENT, (skip.line_revision, skip.line_ordinal))
         if skip.outstanding_revision is not None:

@@ -181,6 +181,7 @@ CREATE TABLE skips (
     count INTEGER NOT NULL, reason TEXT NOT NULL, revision INTEGER NOT NULL,
     line_revision INTEGER NOT NULL, line_ordinal INTEGER NOT NULL, blocked_by TEXT, resolution TEXT,
     outstanding_revision INTEGER, retained_from_ms INTEGER, outlives_pruning INTEGER, resolved_revision INTEGER,
+    counted INTEGER,
     PRIMARY KEY (schedule_id, first_ms)
 ) STRICT, WITHOUT ROWID"""
 

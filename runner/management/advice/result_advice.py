@@ -14,7 +14,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once.trigger_replacement import describe_replacement
-from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action, needs_single_rerun
+from fencepost.runner.management.advice.rerun.known_repeats import find_repeat_of_run, needs_single_rerun
+from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action
 from fencepost.runner.management.advice.rerun.rerun_advice import rerun_action
 from fencepost.runner.management.advice.rerun.retry_now import remaining_obstacle
 from fencepost.runner.management.advice.rerun.second_run_warning import enable_warnings
@@ -65,6 +66,8 @@ def _rerun_fields(commit: Commit, attested: Fields) -> Fields:
     run = queries.run(commit.tables, attested["run_id"])
     if run is None or run.state is not RunState.QUIESCED or attested.get("rerun_refusal"):
         return {}
+    if find_repeat_of_run(commit, run) is not None:
+        return {"needs_single_rerun": True}
     action = rerun_action(Commit.read_only(commit.tables, 0, commit.version), run).action
     is_passed_over = needs_single_rerun(commit, run)
     return {"action": to_builtins(action), **({"needs_single_rerun": True} if is_passed_over else {})}

@@ -9,7 +9,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.calls import Subject
-from fencepost.models.schedules import ENABLE_SCHEDULE
+from fencepost.models.schedules import ENABLE_SCHEDULE, REPEATS_MANUAL_RUN
 from fencepost.runner.checkpoint.ops import Op, job_ops, management_ops, schedule_ops
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute
 from fencepost.runner.checkpoint.tables import queries
@@ -66,7 +66,7 @@ def _check_enable(db: sqlite3.Connection, voter: Voter, principal: Principal, op
         return
     commit = Commit.read_only(db, voter.clock.wall_ms(), voter.node.cluster_version)
     if scope_refusal(commit, principal, op) is None and (repeat := describe_repeat_by_catch_up(commit, paused)):
-        raise Problem(409, "Conflict", f"Refused: {repeat}.", "not_done", code="repeats_manual_run")
+        raise Problem(409, "Conflict", f"Refused: {repeat}.", "not_done", code=REPEATS_MANUAL_RUN)
 
 
 router: Final = Router()

@@ -214,6 +214,12 @@ _ADVICE: Final = {
     "resolved": Advice(
         "a person has resolved it", "if that was a mistake, correct or remove it with {}", "fencepost resolve"
     ),
+    "max_runs": Advice(
+        "the schedule has reached its max_runs", "raise that limit, or add --force (force=True in Python) to exceed it"
+    ),
+    "partly_done": Advice(
+        "its work was reported as partly done", "do the rest by hand and resolve it, or repeat it with --succeeded"
+    ),
     "resolved_done": Advice(
         "its work is resolved as done", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
     ),

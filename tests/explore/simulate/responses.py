@@ -15,7 +15,15 @@ if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
 NOT_FOUND = 404
-NOT_PROPOSED = ("upgrade_pending", "disks_low", "clock_stepped", "unsafe_edit", "repeats_manual_run")
+NOT_PROPOSED = (
+    "upgrade_pending",
+    "disks_low",
+    "clock_stepped",
+    "unsafe_edit",
+    "repeats_manual_run",
+    "partly_done",
+    "max_runs",
+)
 """409s that precede a proposal, and so are not stored (docs/reference/http-api.md, "Idempotency keys")."""
 FUTURE_KEY = "Idempotency-Key is dated over an hour in the future"
 """A 400 that precedes a proposal too. The same key is accepted once cluster time has caught up."""

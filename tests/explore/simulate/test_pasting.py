@@ -30,19 +30,19 @@ CAUTIONED = {
     "timeout": (("failed",), {"script": [[1, "returns", "aborts"]], "timeout_s": 12}),
     "gave_up": (("failed",), {"script": [[1, "returns", "always checks"]], "timeout_s": 12, "idempotent": False}),
     "edited_to_false": (("failed", Action(0, "declare", (False,))), LOST_REPLY | {"idempotent": True}),
-    "made_up": (("due later today", OUTAGE, "trigger", PAGED), SKIPS),
     "idempotent_made_up": (("failed", "trigger", PAGED), DECLINED | {"idempotent": True}),
     "trigger_beside_the_run": (("running", "trigger", REPORT), {"script": [[1]]}),
     "retimed": (("due later today", OUTAGE, "retime later"), SKIPS),
     "restored": (("due later today", "trigger", "restore", OUTAGE, REPORT), SKIPS),
-    "max_runs": (("due later today", OUTAGE), {"period_s": 120, "policies": SKIPS["policies"] | {"max_runs": 2}}),
     "declined_twice": (("failed", "trigger", PAGED), DECLINED | {"scripted": 2}),
 }
 """Without its caution, a command would pay the period again."""
+NO_COMMAND = {"made_up": (("due later today", OUTAGE, "trigger", PAGED), SKIPS)}
+"""A rerun or backfill would be refused."""
 
 
 def plan_of(name):
-    steps, settings = (SAFE | CAUTIONED)[name]
+    steps, settings = (SAFE | CAUTIONED | NO_COMMAND)[name]
     plan = pair_plan(
         *steps, PASTE, Action(0, "wait", (130,)), **{"required": (SCHEDULE,), "period_s": DAY_S} | settings
     )
@@ -67,6 +67,22 @@ def test_safe_work_has_no_caution_and_is_pasted(name):
 @pytest.mark.parametrize("name", CAUTIONED)
 def test_advice_that_could_pay_again_has_a_caution(name):
     assert run(name).oracle.counts["pastes: commands with a caution"]
+
+
+def test_a_day_that_a_manual_run_made_up_for_has_no_command():
+    counts = run("made_up").oracle.counts
+    assert (counts["pastes: triggers that make up for a period"], counts["pastes: backfill"]) == (1, 0)
+
+
+@pytest.mark.parametrize(("step", "required"), [(PASTE, (SCHEDULE,)), ("backfill", ())])
+def test_a_backfilled_instalment_is_not_an_extra_one(step, required):
+    policies = SKIPS["policies"] | {"max_runs": 2}
+    plan = pair_plan("due later today", OUTAGE, step, required=required, period_s=120, policies=policies)
+    with logs_silenced():
+        result = run_plan(replace(plan, bank=True))
+    assert not result.violations, "\n".join(result.transcript)
+    assert result.oracle.counts["instalments"] == 2
+    assert any(each.is_requested for each in result.oracle.launches())
 
 
 def test_after_an_edit_to_false_the_caution_names_the_possible_effect():

@@ -1,15 +1,16 @@
-"""The owner plans a schedule again once a permit has given back one of its `max_runs`."""
+"""The owner plans a schedule again once a resolution has given back one of its `max_runs`."""
 
 import asyncio
 
 from fencepost.models.once import Once
 from fencepost.models.params import Param
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, operation, running, tick, voter
 
 
-def test_planning_resumes_when_the_last_occurrence_is_skipped_at_its_permit():
+def test_planning_resumes_when_the_last_occurrence_is_skipped_and_not_needed():
     async def scenario():
         one = voter()
         async with running(one):
@@ -21,7 +22,11 @@ def test_planning_resumes_when_the_last_occurrence_is_skipped_at_its_permit():
             assert one.states() == ["Pending", "Pending"]
             worker = FakeWorker(one)
             await worker.report(worker.finish(await worker.launched()))
-            assert (await worker.permit(await worker.claim())).kind != "granted"
+            claim = await worker.claim()
+            assert (await worker.permit(claim)).kind != "granted"
+            await asyncio.sleep(30)
+            assert sorted(one.states()) == ["Skipped", "Succeeded"]
+            await one.runner.submit(Resolve(operation("r1"), claim.binding.run_id, "not_needed"))
             await asyncio.sleep(10)
             assert sorted(one.states()) == ["Skipped", "Skipped", "Succeeded"]
 

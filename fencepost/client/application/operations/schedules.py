@@ -196,7 +196,8 @@ class ScheduleOperations(BaseOperations):
             since: with `until`, bounds the scheduled time, inclusively. A date is a whole day in the schedule's zone.
             include_skipped: also run occurrences that were skipped, except by an exclusion or a shadow schedule.
             force: also run those that may already have run: pruned, before a restore, or served by an earlier trigger.
-            succeeded: like `force`, and even if a worker reported after a restore that their work succeeded.
+                It also runs those beyond `max_runs`.
+            succeeded: like `force`, and even if a manual run did their work, or it succeeded in lost history.
         """
         run_submission_checks()
         first, last = to_time_range(since, until)

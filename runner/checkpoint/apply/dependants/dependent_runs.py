@@ -6,6 +6,7 @@ from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.once.skips import skip_held_occurrence
 from fencepost.runner.checkpoint.apply.outstanding.outstanding_marks import has_required_dependant, is_surplus
 from fencepost.runner.checkpoint.apply.rerun.backfill import clear_skips, enqueue_past_run
+from fencepost.runner.checkpoint.apply.runs import run_limit
 from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
 from fencepost.runner.checkpoint.apply.runs.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
@@ -31,6 +32,7 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
         schedule_ids = commit.cache.dependants(run.namespace, run.schedule)
         if not schedule_ids:
             continue
+        run_limit.recount(commit)
         upstream = _read_upstream(commit, run)
         for schedule_id in schedule_ids:
             schedule = commit.cache.schedule(schedule_id)
@@ -84,6 +86,7 @@ def read_records(commit: Commit, schedule: Schedule, upstream: Upstream) -> Reco
         has_run=commit.cache.has_run(schedule.schedule_id, at_ms),
         skip=commit.cache.skip_at(schedule.schedule_id, at_ms),
         verdict=verdict,
+        is_counted=schedule.reached_max_runs and run_limit.has_room_for(commit.tables, schedule, at_ms),
         is_surplus=upstream.succeeded and is_surplus(commit, schedule, at_ms),
         leads_to_required=is_held_back and (schedule.spec.is_required or has_required_dependant(commit, schedule)),
     )
@@ -117,7 +120,7 @@ def _carry_out(
     if is_backfill or (upstream.is_delayed and upstream.moved_ms is not None):
         enqueue_past_run(commit, schedule, at_ms, "backfill" if is_backfill else "delayed", cause, upstream.moved_ms)
         if not records.has_run:  # a Skipped run was counted when it was created
-            _count_toward_max_runs(commit, schedule)
+            run_limit.count_run(commit, schedule)
         return ()
     return _create_or_skip_run(commit, schedule, upstream, fact, caught_up=action is Action.CATCH_UP)
 
@@ -158,11 +161,5 @@ def _create_or_skip_run(
         moved_ms=upstream.moved_ms,
     )
     insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", fact=fact))
-    _count_toward_max_runs(commit, schedule)
+    run_limit.count_run(commit, schedule)
     return cancelled
-
-
-def _count_toward_max_runs(commit: Commit, schedule: Schedule) -> None:
-    """Increment the schedule's stored `planned_runs` and mark it as changed."""
-    commit.cache.update_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
-    commit.mark_changed(f"schedule:{schedule.schedule_id}")

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply.once.second_occurrences import (
     retimed_ms,
 )
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
+from fencepost.runner.checkpoint.apply.runs import run_limit
 from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.runs.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -171,9 +172,10 @@ def _judge(commit: Commit, run: Run) -> None:
         stamp, verdict=judgement.verdict, held_by=held_by, is_final=has_succeeded, is_not_needed=is_not_needed
     )
     if judged.is_uncounted and _replaces_occurrence(judgement, holding, run):
-        _count_toward_max_runs(commit, run)
+        run_limit.count_run(commit, commit.cache.schedule_of(run))
         judged = replace(judged, is_uncounted=False)
     marked = outstanding_marks.marked_period_skip(commit, rules.with_stamp(run, judged), judgement.verdict)
+    marked = run_limit.counted_period_skip(commit, marked)
     if marked != run:
         commit.cache.put_run(marked)
         commit.mark_changed(f"run:{run.run_id}")
@@ -203,9 +205,3 @@ def _replaces_occurrence(judgement: Judgement, holding: Holding, run: Run) -> bo
         return False
     occurrences = (each for each in holding.records if each.is_scheduled and each.run_id is not None)
     return not any(each.is_holder or each.at_ms < due_ms(run) for each in occurrences)
-
-
-def _count_toward_max_runs(commit: Commit, run: Run) -> None:
-    planned_runs = commit.cache.schedule_of(run).planned_runs + 1
-    commit.cache.update_schedule(run.schedule_id, planned_runs=planned_runs, revision=commit.revision)
-    commit.mark_changed(f"schedule:{run.schedule_id}")

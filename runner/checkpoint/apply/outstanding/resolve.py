@@ -10,6 +10,7 @@ from fencepost.models.outstanding.resolutions import DONE, PARTLY_DONE, UNDO, De
 from fencepost.runner.checkpoint.apply.alerts import notifications
 from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
+from fencepost.runner.checkpoint.apply.runs import run_limit
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.resolution_ops import NotePartlyDone, Resolve
@@ -92,6 +93,7 @@ def store_resolution(commit: Commit, run: Run, resolution: Resolution | None) ->
     run = replace(run, resolution=None if resolution is None else resolutions.encode(resolution))
     if commit.has(Feature.MARKS):
         run = replace(run, resolved_revision=commit.revision, bulk_key=None)
+    run = run_limit.counted_period_skip(commit, run)
     commit.cache.put_run(run)
     commit.mark_changed(f"run:{run.run_id}")
     return run

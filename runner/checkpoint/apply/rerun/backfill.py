@@ -12,12 +12,13 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
+from fencepost.models.schedules import MAX_RUNS
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.once import backfills as once_backfills
 from fencepost.runner.checkpoint.apply.recovery.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.rerun import marks
 from fencepost.runner.checkpoint.apply.rerun.reopen import reopen_run
-from fencepost.runner.checkpoint.apply.runs import skip_ranges
+from fencepost.runner.checkpoint.apply.runs import run_limit, skip_ranges
 from fencepost.runner.checkpoint.apply.runs.new_run import (
     NewRunPlacement,
     planned_run,
@@ -70,7 +71,7 @@ class Selection:
 
 
 def backfill(commit: Commit, op: Backfill) -> OpResult:
-    """Queue a run for each selected occurrence, with the current definition. They do not count toward `max_runs`.
+    """Queue a run for each selected occurrence, with the current definition.
 
     Selected occurrences are removed from their skip ranges, and Skipped runs are reopened.
     The result lists the runs and the omitted occurrences. A stale or invalid request, or a freeze, refuses them all.
@@ -94,6 +95,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         else:
             backlog: Backlog | None = "backfill" if has_coverage else None
             created.append(enqueue_past_run(commit, schedule, at_ms, backlog, cause, moved_ms))
+    run_limit.count_backfill(commit, schedule, chosen.values())
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         for run_id, verdict in zip(created, chosen.values(), strict=True):
             _record_overrides(commit, run_id, op, verdict)
@@ -134,6 +136,9 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
         )
     if blocked := once_backfills.find_blocked(commit, schedule, op, selection.chosen):
         selection = _without(selection, blocked)
+    if not op.force and run_limit.counts_skips(commit, schedule):
+        beyond_ms = run_limit.find_beyond_limit(commit.tables, schedule, selection.chosen)
+        selection = _without(selection, dict.fromkeys(beyond_ms, MAX_RUNS))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE):
         overridden = once_backfills.find_overridden(commit, schedule, selection.chosen)
         selection.report.update(count_possible_repeats(selection, overridden))

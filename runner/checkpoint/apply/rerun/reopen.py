@@ -11,6 +11,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.alerts.notification_runs import has_lost_its_events
 from fencepost.runner.checkpoint.apply.rerun import marks
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import adopt_definition, current_target, has_earlier_definition
+from fencepost.runner.checkpoint.apply.runs import run_limit
 from fencepost.runner.checkpoint.apply.runs.overlap import delay_live_runs
 from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -182,6 +183,7 @@ def reopen_run(
     if schedule.slot_run_id is None and not is_concurrent:
         commit.set_slot_holder(run.schedule_id, run.run_id)
         reopened = replace(reopened, holds_slot=True)
+    reopened = run_limit.counted_period_skip(commit, reopened, is_reopened=True)
     stored = write_transition(commit, reopened, history, after, cause)
     return OpResult("done", detail={"run_id": run.run_id, "state": stored.state.value})
 

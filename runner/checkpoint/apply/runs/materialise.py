@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.apply.once.holders import is_blocked
 from fencepost.runner.checkpoint.apply.once.skips import judge_skips, skip_held_occurrence
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.recovery.freeze import FROZEN
+from fencepost.runner.checkpoint.apply.runs import run_limit
 from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.runs.overlap import (
     Displaced,
@@ -160,7 +161,7 @@ def _store_plan(commit: Commit, schedule: Schedule, op: Materialise, in_order: I
             else:
                 _collect_blocked(commit, planning, each.at_ms, decision.skipped)
                 skipped[decision.skipped] = skipped.get(decision.skipped, 0) + 1
-                if rest := _remaining_skips(commit, op, index):
+                if rest := _remaining_skips(commit, schedule, op, index):
                     planning.blocked += rest
                     skipped[decision.skipped] += len(rest)
                     break
@@ -191,6 +192,7 @@ def _write_missed(commit: Commit, planning: _BatchState, each: Missed, missed_ti
     if each.reason == RESTORED and commit.has(Feature.RESTORE_COUNTS_RUNS):
         planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
         count_lost_runs_downstream(commit, schedule, each.count)
+    _count_skips(commit, planning)
 
 
 def _is_repeat(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
@@ -219,8 +221,15 @@ def _judge_now(commit: Commit, planning: _BatchState) -> None:
     schedule_id = planning.schedule.schedule_id
     commit.cache.update_schedule(schedule_id, planned_runs=planning.planned_runs, revision=commit.revision)
     judge_skips(commit)
+    run_limit.recount(commit)
     (schedule,) = commit.cache.load_schedules([schedule_id])
     planning.planned_runs = schedule.planned_runs
+
+
+def _count_skips(commit: Commit, planning: _BatchState) -> None:
+    """Count the batch's skips so far, because an outstanding one may be the last that `max_runs` allows."""
+    if run_limit.counts_skips(commit, planning.schedule):
+        _judge_now(commit, planning)
 
 
 def count_lost_runs_downstream(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
@@ -372,12 +381,14 @@ def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Plac
     return run.run_id
 
 
-def _remaining_skips(commit: Commit, op: Materialise, index: int) -> tuple[int, ...]:
+def _remaining_skips(commit: Commit, schedule: Schedule, op: Materialise, index: int) -> tuple[int, ...]:
     """Return the due times after the skipped one at `index` to skip in bulk; empty if each needs its own decision.
 
     A skip leaves the slot unchanged, so the overlap policy would skip the rest for the same reason.
     """
     if op.missed or op.moved or index < op.caught_up or not commit.has(Feature.BULK_SKIPS):
+        return ()
+    if run_limit.counts_skips(commit, schedule):
         return ()
     return op.due[index + 1 :] if op.due[index] > commit.cache.queue_counts(op.schedule_id).newest_ms else ()
 
@@ -392,8 +403,10 @@ def _collect_blocked(commit: Commit, planning: _BatchState, at_ms: int, reason: 
     planning.blocked.append(at_ms)
     planning.blocked_reason = reason
     # Before `BULK_SKIPS`, a range's audit event names only its first occurrence.
-    if not commit.has(Feature.BULK_SKIPS) or planning.schedule.is_shifted:
+    is_counted = run_limit.counts_skips(commit, planning.schedule)
+    if not commit.has(Feature.BULK_SKIPS) or planning.schedule.is_shifted or is_counted:
         _write_blocked(commit, planning)
+        _count_skips(commit, planning)
 
 
 def _write_blocked(commit: Commit, planning: _BatchState) -> None:

@@ -17,7 +17,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.access import value_changes
 from fencepost.runner.checkpoint.apply.alerts import notifications, rule_edits
 from fencepost.runner.checkpoint.apply.dependants.dependency_edits import Handover, record_handover
-from fencepost.runner.checkpoint.apply.runs import overlap
+from fencepost.runner.checkpoint.apply.runs import overlap, run_limit
 from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.schedules import first_watermark
 from fencepost.runner.checkpoint.apply.schedules.restraints import is_paused
@@ -148,6 +148,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         if stored is not None:
             known = msgspec.structs.replace(stored, predecessor_until_ms=edit.predecessor_until_ms)
             handover = record_handover(commit, db, known, spec)
+            run_limit.before_edit(db, stored)
         digest = digest_of(edit.target)
         rows.append(_row(commit, db, spec, edit, digest, handover))
         store_order(commit, db, spec.schedule_id, default_target(spec))

@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.tables.deployment import surplus
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.offers import offer
+from fencepost.runner.management.advice.rerun.known_repeats import find_repeats_of_occurrences
 from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action
 
 
@@ -31,7 +32,9 @@ def backfills_after(commit: Commit, upstream: Schedule, times_ms: Sequence[int])
     for schedule_id in commit.cache.dependants(upstream.spec.namespace, upstream.spec.name):
         dependant = commit.cache.schedule(schedule_id)
         assert dependant is not None, "it was listed a moment ago"
-        wanted_ms = (at_ms for at_ms in times_ms if not _becomes_surplus(commit, upstream, dependant, at_ms))
+        repeats = find_repeats_of_occurrences(commit, dependant, times_ms)
+        open_ms = (at_ms for at_ms in times_ms if at_ms not in repeats)
+        wanted_ms = (at_ms for at_ms in open_ms if not _becomes_surplus(commit, upstream, dependant, at_ms))
         if not dependant.spec.shadow and any(_never_ran(commit, dependant, at_ms) for at_ms in wanted_ms):
             action = backfill_action(commit.tables, dependant, times_ms[0], times_ms[-1], resolves_upstream=True)
             actions.append(offer(commit, action))

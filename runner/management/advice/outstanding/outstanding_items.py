@@ -22,10 +22,10 @@ from fencepost.models.periods import period_label
 from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import plain_reason
-from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.rerun.reopen import check_rerun
+from fencepost.runner.checkpoint.apply.runs.run_limit import counts_skips, has_room_for
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
@@ -55,9 +55,14 @@ from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once import period_holders
 from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding.outstanding_lists import OutstandingPage
+from fencepost.runner.management.advice.outstanding.skip_times import first_backfilled_ms, nth_occurrence_ms
 from fencepost.runner.management.advice.outstanding.surplus import advise_on_surplus
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
+from fencepost.runner.management.advice.rerun.known_repeats import (
+    find_repeat_of_run,
+    find_repeats_of_occurrences,
+)
 from fencepost.runner.management.advice.rerun.repeat_evidence import (
     backfill_action,
     caution_reasons_besides_attempts,
@@ -84,6 +89,7 @@ _ASK_OWNER: Final = (
 )
 _CHANGED: Final = "It changed while this list was read; see `fencepost show {}`."
 _EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
+_BEYOND_LIMIT: Final = "It is beyond the schedule's max_runs. Resolve it as not needed, or raise that limit."
 _UNKNOWN_TIMES: Final = (
     "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
     " Run the work that was due in this period under the old schedule, for example with `fencepost trigger`,"
@@ -312,6 +318,8 @@ def _advise_rerun(commit: Commit, run: Run, is_running: IsStillRunning) -> _Advi
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
         obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else SCHEDULE_IS_DELETED
         return _Advice(obstacle, None, caution_reasons_of_run(db, run))
+    if (repeat := find_repeat_of_run(commit, run)) is not None:
+        return _Advice(repeat.note, None, caution_reasons_of_run(db, run))
     action, doubt, choice = rerun_action(commit, run)
     if choice is not None:
         return _Advice(choice, None, doubt, needs_choice=True)
@@ -397,47 +405,22 @@ def _backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> _Advice:
     db = commit.cache.db
     note, last_ms = _UPSTREAM_SETTLED if skip.reason == UPSTREAM_SETTLED else "", skip.last_ms
     has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
-    first_ms = _first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
+    first_ms = first_backfilled_ms(db, schedule, skip, has_known_times=has_known_times)
     if first_ms is None:
         return _Advice(_EXCLUDED)
+    if counts_skips(commit, schedule) and not has_room_for(db, schedule, first_ms):
+        return _Advice(_BEYOND_LIMIT)
+    # The backfill of a longer range passes over such an occurrence.
+    if skip.count == 1 and (repeat := find_repeats_of_occurrences(commit, schedule, [first_ms]).get(first_ms)):
+        return _Advice(repeat.note, None, caution_reasons_of_occurrences(db, schedule, first_ms, first_ms))
     root = coverage.root_of(db, schedule)  # a dependant has the times of its chain's calendar
     if skip.count > 2 and not is_reproducible(root, skip):  # noqa: PLR2004 - a range stores its two ends
         note = "Only the first and last of these times are known, so the backfill runs only those."
     elif skip.count > MAX_WAITING:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
-        last_ms = min(last_ms, _nth_occurrence_ms(root, first_ms, FIRST_BACKFILLED))
+        last_ms = min(last_ms, nth_occurrence_ms(root, first_ms, FIRST_BACKFILLED))
     action = offer(commit, backfill_action(db, schedule, first_ms, last_ms))
     return _Advice(note, action, CautionReasons(action.reasons))
-
-
-def _first_backfilled_ms(
-    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, *, has_known_times: bool
-) -> int | None:
-    """Return the first time of a range that a backfill would run; None if the schedule has excluded all of them since."""
-    if not (schedule.spec.exclude or schedule.spec.calendars):
-        return skip.first_ms
-    if schedule.moves is not None:  # after `shift`, an outstanding occurrence is owed although its date is excluded
-        return skip.first_ms
-    try:
-        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
-        found = next_run(timing, skip.first_ms - 1) if has_known_times else None
-        times_ms = [found.at_ms] if found is not None and found.at_ms <= skip.last_ms else []
-        for end_ms in (skip.first_ms, skip.last_ms):  # these run even if the calendar no longer has them
-            due = next_occurrence(timing, end_ms - 1)
-            is_excluded = due is not None and due.at_ms == end_ms and due.skipped is not None
-            if not is_excluded and not isinstance(queries.run_or_skip_at(db, schedule.schedule_id, end_ms), Run):
-                times_ms.append(end_ms)
-    except BadExpression:
-        return skip.first_ms
-    return min(times_ms, default=None)
-
-
-def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
-    try:
-        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
-        return max((each.at_ms for each in islice(occurrences(timing, first_ms - 1), n)), default=first_ms)
-    except BadExpression:
-        return first_ms
 
 
 def _advise_upstream(
@@ -502,7 +485,7 @@ def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedu
     success = Upstream(run_id="", at_ms=at_ms, succeeded=True, is_backfilled=True)
     link: Schedule | None = dependant
     while link is not None and link.schedule_id != upstream.schedule_id:
-        if not link.enabled or not is_followed(link, success, VERSION):
+        if not link.enabled or not is_followed(link, success, VERSION, is_counted=has_room_for(db, link, at_ms)):
             return False
         link = coverage.upstream_of(db, link)
     return link is not None

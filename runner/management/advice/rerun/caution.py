@@ -70,7 +70,6 @@ class Evidence(Struct, frozen=True, kw_only=True):
         rewinds_ms: those of these two times that are a clock rewind's, because it replaced the event's own.
         removed_ms: a removal of the schedule that lasted until the work was due.
         edits: of occurrences without a run, which would get the current definition.
-        max_runs: the schedule's limit. It does not count skips, backfills or reruns, so a later run replaces them.
         is_pruned: retention may have deleted a manual run since the work was due.
         is_forced: it was backfilled although it may have run.
         is_partly_done: a person has reported that some of its work was done.
@@ -89,7 +88,6 @@ class Evidence(Struct, frozen=True, kw_only=True):
     rewinds_ms: Sequence[int] = ()
     removed_ms: int | None = None
     edits: Edits = Edits()
-    max_runs: int | None = None
     is_pruned: bool = False
     is_forced: bool = False
     is_partly_done: bool = False
@@ -209,8 +207,6 @@ def _history(evidence: Evidence) -> Iterator[ReasonForm]:
         yield _event("removed", evidence.removed_ms)
     if evidence.is_pruned:
         yield ReasonForm("pruned")
-    if evidence.max_runs is not None:
-        yield ReasonForm("max_runs", count=evidence.max_runs)
     if evidence.may_stand_in:
         yield ReasonForm("stands_in")
 

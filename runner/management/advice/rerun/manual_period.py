@@ -16,6 +16,8 @@ from fencepost.runner.schedule_spec import Manual
 
 MAX_OCCURRENCES: Final = 200
 """How many occurrences of a period are examined."""
+_ZONE_MARGIN_MS: Final = 26 * 3_600_000
+"""The greatest difference between two zones."""
 
 
 class LocalTime:
@@ -98,6 +100,11 @@ class ManualPeriod:
             return False
         # A job for the 1st and the 15th is monthly, but a run on the 16th does not make up for the 1st.
         return time.date == self.time.date or not self._has_occurrence_besides(time.date)
+
+    def may_do_work_at(self, at_ms: int) -> bool:
+        """Return `may_do_work_of` an occurrence that has no run. One that is days away needs no search for its zone."""
+        is_near = self.span.start_ms - _ZONE_MARGIN_MS <= at_ms <= self.span.end_ms + _ZONE_MARGIN_MS
+        return is_near and self.may_do_work_of(self.time_of_occurrence(at_ms))
 
     def _has_occurrence_besides(self, day: date) -> bool:
         """Return whether the period has an occurrence on another date."""

@@ -13,7 +13,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.once import PERIOD_OMITTED
 from fencepost.models.outstanding.resolutions import DONE
 from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.runner.checkpoint.apply.rerun.marks import is_settled
@@ -44,7 +43,6 @@ from fencepost.runner.management.advice.rerun.caution import CautionReasons, Evi
 from fencepost.runner.management.advice.rerun.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.rerun.edit_history import edits_since, removal_ms
 from fencepost.runner.management.advice.rerun.manual_params import have_other_params
-from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
 from fencepost.runner.management.advice.rerun.same_work import find_same_work
 from fencepost.runner.management.advice.rerun.waiting_occurrences import find_awaited_run
 from fencepost.runner.management.forms import lost_work
@@ -228,32 +226,9 @@ def is_in_doubt(commit: Commit, run: Run) -> bool:
     return caution.decide(own).caution is not None or caution_reasons_of_run(commit.cache.db, run).caution is not None
 
 
-def needs_single_rerun(commit: Commit, run: Run) -> bool:
-    """Return whether a bulk rerun passes over a run, because it is not idempotent and its work may be done."""
-    if not is_harmful_to_repeat(commit, run):
-        return False
-    if _cached_effects(commit, run, commit.cache.attempts(run.run_id)):
-        return True
-    return events.is_partly_done(commit.cache.db, run) or find_making_up_run(commit, run) is not None
-
-
-def find_making_up_run(commit: Commit, run: Run) -> Run | None:
-    """Return a manual run with a run's period and parameters that has since succeeded, or is unfinished.
-
-    Under `once` there is none, because the permit decides between the two, and such a success settles the run.
-    """
-    db, schedule = commit.cache.db, commit.cache.schedule_of(run)  # a flush would evict the finished runs
-    if run.is_job or run.is_notification or schedule.spec.once:
-        return None
-    # An omitted period gets its run only at its former time. The apply's warning may have been acted on before then.
-    since_ms = 0 if run.reason == PERIOD_OMITTED else run.created_ms
-    others = (each for each in nearby_runs.manual(db, run.schedule_id, since_ms) if each.run_id != run.run_id)
-    for manual in _runs(db, (each.run_id for each in others if each.is_success or each.state not in TERMINAL)):
-        period = ManualPeriod(db, schedule, manual)
-        has_period = period.has_calendar and period.may_do_work_of(period.time_of_run(run))
-        if has_period and not have_other_params(db, run, manual):
-            return manual
-    return None
+def has_harmful_effects(commit: Commit, run: Run) -> bool:
+    """Return whether a run is not idempotent, and one of its attempts may have had an effect."""
+    return is_harmful_to_repeat(commit, run) and bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
 
 
 def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:
@@ -392,7 +367,6 @@ def _evidence_of_schedule(head: Head, chain: Chain, since_ms: int, at_ms: int) -
     return Evidence(
         restored_ms=_if_since(head.restored_ms, since_ms),
         retimed_ms=_if_since(retimed_ms, since_ms),
-        max_runs=schedule.spec.max_runs,
         is_pruned=is_past_retention and _if_since(schedule.pruned_before_ms, at_ms) is not None,
     )
 

@@ -12,22 +12,19 @@ from fencepost.runner.checkpoint.apply.rerun.follow_edit import current_target, 
 from fencepost.runner.checkpoint.apply.rerun.reopen import check_rerun
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
-from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.once.period_holders import find_block
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
+from fencepost.runner.management.advice.rerun.known_repeats import Repeat, find_repeat_of_run
 from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
 from fencepost.runner.management.advice.rerun.repeat_evidence import (
     caution_reasons_besides_attempts,
     caution_reasons_of_attempts,
-    find_making_up_run,
-    is_harmful_to_repeat,
     is_in_doubt,
 )
 from fencepost.runner.management.advice.rerun.rerun_dependants import dependants_of_rerun
-from fencepost.runner.management.forms.advice import Advice
 from fencepost.worker.protocol import Target
 
 _PERIOD_IS_HELD: Final = (
@@ -68,20 +65,12 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
 
 
-def explain_repeat_of_manual_run(commit: Commit, op: Rerun) -> Advice | None:
-    """Return why a rerun is refused that would start before anyone read its warning. A mark shows that someone has."""
+def find_refused_repeat(commit: Commit, op: Rerun) -> Repeat | None:
+    """Return the known repeat for which a rerun is refused, unless the state machine has another refusal."""
     run = commit.cache.run(op.run_id)
-    if run is None or op.mark or op.succeeded or not is_harmful_to_repeat(commit, run):
+    if run is None or op.succeeded or check_rerun(commit, op) is not None:
         return None
-    manual = find_making_up_run(commit, run)
-    if manual is None or check_rerun(commit, op) is not None:
-        return None
-    result = "has succeeded in" if manual.state in TERMINAL else f"is {manual.state.value} for"
-    return Advice(
-        f"manual run {manual.run_id} {result} the same period, so this would probably repeat its work",
-        "once it has done this work, run {}; if it is other work, rerun with --succeeded (succeeded=True in Python)",
-        f"fencepost resolve {run.run_id} --done --because TEXT",
-    )
+    return find_repeat_of_run(commit, run)
 
 
 def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> list[str]:
@@ -94,15 +83,10 @@ def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> l
         return []
     attempts = [each for each in commit.cache.attempts(run_id) if not is_retry or each.n <= run.reopened_after]
     reasons = caution_reasons_besides_attempts(commit.cache.db, run).reasons
-    dated = [_with_local_dates(commit, run, each) for each in reasons]
-    others = CautionReasons(tuple(with_dates or reason for with_dates, reason in zip(dated, reasons, strict=True)))
+    others = CautionReasons(tuple(_with_local_dates(commit, run, each) or each for each in reasons))
     doubts = (others, caution_reasons_of_attempts(commit, run, attempts))
     clauses = [ActionForm(verb="rerun", caution=each.caution).caution_clause for each in doubts if each.caution]
-    if dated and all(dated):
-        # `trigger` advises this very rerun, and withdrawing it would leave its period undone.
-        return list(filter(None, clauses))
-    withdraw = f"to withdraw the rerun before it starts, run `fencepost cancel {run_id} --pending`"
-    return [f"{clause}; {withdraw}" for clause in clauses]
+    return list(filter(None, clauses))
 
 
 def _with_local_dates(commit: Commit, run: Run, reason: ReasonForm) -> ReasonForm | None:

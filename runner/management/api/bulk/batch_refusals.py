@@ -4,6 +4,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.bulk import NOT_IDEMPOTENT, RefusalForm
+from fencepost.models.outstanding.resolutions import PARTLY_DONE
 from fencepost.models.rerun.marks import OUTDATED
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.outstanding import resolve
@@ -18,9 +19,10 @@ from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.rerun.repeat_evidence import needs_single_rerun
+from fencepost.runner.management.advice.rerun.known_repeats import needs_single_rerun
 from fencepost.runner.management.api.access.permissions import may_access
 from fencepost.runner.management.api.stored_results import needs_access_check, scope_refusal
 from fencepost.runner.management.forms.refusal_text import explain_refusal
@@ -116,6 +118,12 @@ def _refusal_for_run(
         return cancel.check_cancel(run, only_pending=op.only_pending is True)
     if (refusal := reopen.check_rerun(commit, op)) is not None:
         return refusal
+    if not op.succeeded and events.is_partly_done(commit.cache.db, run):
+        return OpResult("refused", PARTLY_DONE)
+    return _check_includes(commit, run, includes)
+
+
+def _check_includes(commit: Commit, run: Run, includes: Includes) -> OpResult | None:
     if not includes.permanent and is_declared_permanent(run, commit.cache.attempts(run.run_id)):
         return OpResult("refused", PERMANENT)
     if not includes.may_have_run and needs_single_rerun(commit, run):

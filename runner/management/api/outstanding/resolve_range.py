@@ -25,7 +25,6 @@ from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.outstanding.dependant_backfills import backfills_after, response_fields
-from fencepost.runner.management.advice.outstanding.max_runs_warning import uncounted_work_warnings
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.parameters import parse_timestamp
@@ -60,7 +59,7 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
         complete = yield from complete_op(context.commit(db))
         db = yield
         report = dry_run(context.commit(db), complete, principal, check_range).report()
-        return convert(report | _warning_fields(db, complete, report), RangePreview)
+        return convert(report, RangePreview)
 
     def prepare(db: sqlite3.Connection, context: ReadContext) -> Sliced[Change]:
         complete = yield from complete_op(context.commit(db))
@@ -79,24 +78,13 @@ def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
 def change_with_advice(
     commit: Commit, op: ResolveRange, report: Mapping[str, Any], warnings: Sequence[str] = ()
 ) -> Change:
-    """Return the change whose response has `warnings`, and the warnings and dependants' backfills for its report."""
+    """Return the change whose response has `warnings`, and the dependants' backfills for its report."""
     db = commit.tables
     schedule = queries.schedule_named(db, op.namespace, op.name)
     ends_ms = sorted({at_ms for each in _spans_done(op, report) for at_ms in (each.first_ms, each.last_ms)})
     actions = backfills_after(commit, schedule, ends_ms) if schedule is not None and ends_ms else []
-    fields = response_fields(actions) | _warning_fields(db, op, report, warnings)
+    fields = response_fields(actions) | ({"warnings": list(warnings)} if warnings else {})
     return Change(lambda operation, _: replace(op, operation=operation), fields)
-
-
-def _warning_fields(
-    db: sqlite3.Connection, op: ResolveRange, report: Mapping[str, Any], others: Sequence[str] = ()
-) -> dict[str, object]:
-    """Return the response's `warnings` for the report of a resolution, if it has any."""
-    schedule = queries.schedule_named(db, op.namespace, op.name)
-    warnings = list(others)
-    if op.outcome == DONE and schedule is not None:
-        warnings += uncounted_work_warnings(db, schedule, [each.first_ms for each in _spans_done(op, report)])
-    return {"warnings": warnings} if warnings else {}
 
 
 def _spans_done(op: ResolveRange, report: Mapping[str, Any]) -> list[ScheduleRange]:

@@ -2,9 +2,11 @@
 
 import sqlite3
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from operator import itemgetter
+from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, convert
 from msgspec.structs import replace
@@ -12,7 +14,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.rerun.marks import Mark
-from fencepost.models.schedules import BackfillBody, BackfillForm
+from fencepost.models.schedules import MAX_RUNS, BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, Occurrence
 from fencepost.runner.checkpoint.apply.rerun.backfill import (
     DELETED,
@@ -41,6 +43,7 @@ from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding.restored_work import retry_after_s
 from fencepost.runner.management.advice.ports import UNSENT
+from fencepost.runner.management.advice.rerun.known_repeats import Repeat, find_repeats_of_occurrences
 from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action, examine_occurrences
 from fencepost.runner.management.api.dependants import held_back
 from fencepost.runner.management.api.dry_run import dry_run
@@ -51,6 +54,7 @@ from fencepost.runner.management.api.schedules import calendar_evidence
 from fencepost.runner.management.api.schedules.calendar_evidence import STEP
 from fencepost.runner.management.api.schedules.time_ranges import RequestedRange, ScheduleRange
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
+from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.workers.fleet import Fleet
 
@@ -65,6 +69,19 @@ class Occurrences:
     unplanned: tuple[Unplanned, ...]
 
 
+class _Selected(NamedTuple):
+    """A backfill's operation. It fits the commit, which is valid until the caller yields.
+
+    Attributes:
+        repeats: by time, the occurrences that were taken out of the operation because it would repeat their work.
+    """
+
+    commit: Commit
+    schedule: Schedule
+    op: Backfill
+    repeats: Mapping[int, Repeat]
+
+
 def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     """Return the dry run or the change that a backfill request asks for.
 
@@ -75,7 +92,7 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     _requested_range(body).validate()
     if body.dry_run:
         return Read(partial(_rehearse, body=body, principal=principal))
-    return DeferredChange(partial(_prepare, body=body), retry=partial(_prepare_retry, body))
+    return DeferredChange(partial(_prepare, body=body, principal=principal), retry=partial(_prepare_retry, body))
 
 
 def _requested_range(body: BackfillBody) -> RequestedRange:
@@ -91,6 +108,7 @@ def _prepare_retry(
 ) -> Sliced[Change]:
     """Return an empty operation, which gets the key's stored result, with the warnings, which are not stored."""
     span, caution, held = _read_span(db, context, body), None, list[str]()
+    repeats: Mapping[int, Repeat] = {}
     # The key may have been used for another kind of change, which the operation then refuses.
     is_backfill = stored.kind == "done" and {"schedule_id", "runs"} <= stored.detail.keys()
     schedule = queries.schedule(db, stored.detail["schedule_id"]) if is_backfill else None
@@ -100,10 +118,10 @@ def _prepare_retry(
         caution = _caution_clause(db, body, schedule, chosen_ms)
         if held_back.may_concern_backfill(context.commit(db), schedule, span.first_ms):
             held = yield from held_back.backfill_warnings(context, schedule, chosen_ms, _doubted_times(stored.detail))
-    return Change(
-        lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
-        result_fields=partial(_warnings, held=held, caution=caution),
-    )
+        db = yield
+        with suppress(Problem):  # the stored result stands, even if the request would be refused now
+            repeats = (yield from _select(db, context, replace(body, mark=None), span)).repeats
+    return _change(Backfill(UNSENT, span.namespace, span.name, 0, ()), caution, held, repeats)
 
 
 def _read_op(db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange) -> Sliced[tuple[Backfill, list[int]]]:
@@ -194,35 +212,51 @@ def _complete_op(commit: Commit, fleet: Fleet, op: Backfill, schedule: Schedule,
     return op
 
 
-def _select(
-    db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange
-) -> Sliced[tuple[Commit, Schedule, Backfill]]:
-    """Return a backfill's op. It fits the commit, which is valid until the caller yields."""
+def _select(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange) -> Sliced[_Selected]:
     op, planned = yield from _read_op(db, body, span)
     db = yield
     commit, schedule = context.commit(db), _backfillable_schedule(db, body)
-    return commit, schedule, _complete_op(commit, context.fleet(), op, schedule, planned)
+    op = _complete_op(commit, context.fleet(), op, schedule, planned)
+    repeats = {} if body.succeeded else find_repeats_of_occurrences(commit, schedule, op.instants)
+    if repeats:  # an occurrence that is omitted anyway keeps its own reason
+        checked = check_backfill(commit, op)
+        chosen = {} if isinstance(checked, OpResult) else checked[1].chosen
+        repeats = {at_ms: each for at_ms, each in repeats.items() if at_ms in chosen}
+        op = replace(op, instants=tuple(at_ms for at_ms in op.instants if at_ms not in repeats))
+    return _Selected(commit, schedule, op, repeats)
 
 
-def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody) -> Sliced[Change]:
-    commit, schedule, op = yield from _select(db, context, body, _read_span(db, context, body))
+def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, principal: Principal) -> Sliced[Change]:
+    commit, schedule, op, repeats = yield from _select(db, context, body, _read_span(db, context, body))
     if isinstance(checked := check_backfill(commit, op), OpResult):
-        return _change(op, None, [])
+        return _change(op, None, [], {})
     _, selection = checked
+    if not selection.chosen and scope_refusal(commit, principal, op) is None:
+        _refuse_for_override(selection, repeats)
     caution = _caution_clause(commit.tables, body, schedule, selection.chosen)
     held = yield from _held_back(context, commit, schedule, op, selection)
-    return _change(op, caution, held)
+    return _change(op, caution, held, repeats)
+
+
+def _refuse_for_override(selection: Selection, repeats: Mapping[int, Repeat]) -> None:
+    """Raise a 409 if a backfill that runs nothing has left out a repeat, or an occurrence beyond `max_runs`."""
+    if repeats:
+        at_ms = min(repeats)
+        raise refusal_problem(repeats[at_ms].code, {"scheduled_for": format_timestamp(at_ms)}, repeats[at_ms].advice)
+    if any(each["why"] == MAX_RUNS for each in selection.report["left"]):
+        raise refusal_problem(MAX_RUNS)
 
 
 def _rehearse(
     db: sqlite3.Connection, context: ReadContext, body: BackfillBody, principal: Principal
 ) -> Sliced[BackfillForm]:
     span = _read_span(db, context, body)
-    commit, schedule, op = yield from _select(db, context, body, span)
+    commit, schedule, op, repeats = yield from _select(db, context, body, span)
     _, selection = dry_run(commit, op, principal, check_backfill)
     mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))
-    caution = _caution_clause(commit.tables, body, schedule, selection.chosen)
-    advice = _advice_fields(commit.tables, schedule, selection.chosen)
+    examined_ms = list(selection.chosen or repeats)  # if nothing would run, the caution names the manual run
+    caution = _caution_clause(commit.tables, body, schedule, examined_ms)
+    advice = _advice_fields(commit.tables, schedule, examined_ms) | _with_repeats_left(selection.report, repeats)
     held = yield from _held_back(context, commit, schedule, op, selection)
     return _preview(selection, mark, caution, advice, held)
 
@@ -281,7 +315,7 @@ def _caution_clause(
     return backfill_action(db, schedule, min(times_ms), max(times_ms)).caution_clause if times_ms else None
 
 
-def _advice_fields(db: sqlite3.Connection, schedule: Schedule, times_ms: Collection[int]) -> Mapping[str, object]:
+def _advice_fields(db: sqlite3.Connection, schedule: Schedule, times_ms: Collection[int]) -> dict[str, object]:
     """Return the fields of a preview that have its caution as codes and facts."""
     if not times_ms:
         return {}
@@ -290,11 +324,20 @@ def _advice_fields(db: sqlite3.Connection, schedule: Schedule, times_ms: Collect
     return {name: value for name, value in fields.items() if value}
 
 
-def _change(op: Backfill, caution: str | None, held: list[str]) -> Change:
+def _change(op: Backfill, caution: str | None, held: list[str], repeats: Mapping[int, Repeat]) -> Change:
     return Change(
         lambda operation, _: replace(op, operation=operation),
-        result_fields=lambda result: _warnings(result, held, caution),
+        result_fields=lambda result: {**_warnings(result, held, caution), **_with_repeats_left(result, repeats)},
     )
+
+
+def _with_repeats_left(report: Mapping[str, Any], repeats: Mapping[int, Repeat]) -> dict[str, object]:
+    """Return a report's `left` with the occurrences that the operation never named, or no field if there are none."""
+    if not repeats or "left" not in report:
+        return {}
+    added = ({"scheduled_for": format_timestamp(at_ms), "why": each.code} for at_ms, each in repeats.items())
+    by_time = {each["scheduled_for"]: each for each in (*added, *report["left"])}
+    return {"left": sorted(by_time.values(), key=itemgetter("scheduled_for"))}
 
 
 def _preview(

@@ -55,10 +55,11 @@ from fencepost.runner.management.advice.outstanding.outstanding_items import des
 from fencepost.runner.management.advice.outstanding.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.ports import UNSENT, DiagnoseTarget, IsStillRunning
 from fencepost.runner.management.advice.rerun.cancelled_work import with_cancelled_work
+from fencepost.runner.management.advice.rerun.known_repeats import find_repeat_of_run
 from fencepost.runner.management.advice.rerun.repeat_evidence import examine_run
 from fencepost.runner.management.advice.rerun.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.advice.rerun.rerun_warning import (
-    explain_repeat_of_manual_run,
+    find_refused_repeat,
     rerun_warnings,
     unmarked_rerun_warnings,
 )
@@ -173,9 +174,9 @@ def _rerun_with_warnings(
     db: sqlite3.Connection, context: ReadContext, op: Rerun, principal: Principal, *, is_retry: bool = False
 ) -> Change:
     commit = context.commit(db)
-    advice = None if is_retry else explain_repeat_of_manual_run(commit, op)
-    if advice is not None and scope_refusal(commit, principal, op) is None:
-        raise refusal_problem("repeats_manual_run", {"run_id": op.run_id}, advice)
+    repeat = None if is_retry else find_refused_repeat(commit, op)
+    if repeat is not None and scope_refusal(commit, principal, op) is None:
+        raise refusal_problem(repeat.code, {"run_id": op.run_id}, repeat.advice)
     retry_at = waiting_retry_time(commit, op.run_id)
     change = Change(
         lambda operation, _: replace(op, operation=operation),
@@ -343,6 +344,8 @@ def run_details(
         form = replace(
             form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET, awaits_run=awaited or UNSET
         )
+        if (repeat := find_repeat_of_run(commit, run)) is not None:
+            form = replace(form, repeats=repeat.kind)
     return replace(form, mark=str(mark_of_run(commit, run)), dependants=dependants_of_rerun(commit, run) or UNSET)
 
 

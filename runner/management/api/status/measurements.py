@@ -35,7 +35,7 @@ from fencepost.runner.checkpoint.tables.schema import LEFT_HELPERS
 from fencepost.runner.checkpoint.tables.status.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
-from fencepost.runner.management.advice.rerun.repeat_evidence import needs_single_rerun
+from fencepost.runner.management.advice.rerun.known_repeats import needs_single_rerun
 from fencepost.runner.management.api.access.permissions import may_access, may_read_output, visible_error
 from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
 from fencepost.runner.management.forms.leftover_work import describe_leftovers

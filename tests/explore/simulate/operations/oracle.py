@@ -210,8 +210,8 @@ class Oracle:
                     history.owed[each] = "rule 3: enable --catch-up dropped a missed occurrence"
                     self.counts["occurrences owed to catch-up"] += 1
 
-    def backfilled(self, name, span_s, options, created):
-        """Record a backfill. `created` are the times for which the cluster said it would create runs."""
+    def backfilled(self, name, span_s, options, created, beyond_limit):
+        """Record a backfill. The cluster said that it would create runs for `created`, and omit `beyond_limit`."""
         intent, history = self.intents[name], self.histories[name]
         provable = self._provable(name, span_s[0] - 1, span_s[1])
         if not options.get("include_skipped") or not self.is_idle(name):
@@ -222,6 +222,9 @@ class Oracle:
                 provable.add(each.occurrence)
                 history.allowed.add(each.occurrence)
         created = {self._identify(name, at_s): at_s for at_s in created}
+        may_have_counted = history.allowed | history.paused_at_restore | history.backfilled | created.keys()
+        if len(may_have_counted) >= intent.definition.get("max_runs", math.inf) and not options.get("force"):
+            provable -= {self._identify(name, at_s) for at_s in beyond_limit}
         for each in provable - created.keys():
             self._violation("rule 1: backfill left out an occurrence that never launched", name, each)
         for each, at_s in created.items():

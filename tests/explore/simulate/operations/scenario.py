@@ -222,10 +222,11 @@ class Scenario:
         preview = await self._backfill(name, body | {"dry_run": True}, may_refuse=may_refuse)
         if preview is None:
             return
-        self.oracle.backfilled(name, span_s, options, map(seconds, preview["creates"]))
+        beyond_limit = [seconds(each["scheduled_for"]) for each in preview["left"] if each["why"] == "max_runs"]
+        self.oracle.backfilled(name, span_s, options, map(seconds, preview["creates"]), beyond_limit)
         repeat = () if options.get("force") else (0,)  # a second --force may rerun history pruned in between
         for expected in (len(preview["creates"]), *repeat):
-            reply = await self._backfill(name, body)
+            reply = await self._backfill(name, body, may_refuse=bool(beyond_limit) and not expected)
             if reply and len(reply["runs"]) != expected:
                 self._report(f"rule 1: backfill created {len(reply['runs'])} runs instead of {expected}")
 

@@ -31,7 +31,7 @@ MISSED = "while it was pruned"
 """Marks the warning of a revival. It concerns only periods in which the schedule was stopped, so it excuses none."""
 _OTHER_RUN = re.compile(
     r"run \S+ (waits for a retry|is Unknown, so)|the latest occurrence, due|an? \w+ run .* this work"
-    r"|it was backfilled|its success starts|the cluster was restored|the schedule('s times|'s history| has max_runs)"
+    r"|it was backfilled|its success starts|the cluster was restored|the schedule('s times|'s history)"
     r"|the schedule was removed|(the schedule|its dependant \S+) (has|may have) been edited since[^;]*; check"
     r"|\S+ required work is left out|\S+ is not idempotent, and may run twice for"
 )

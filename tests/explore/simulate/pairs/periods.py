@@ -41,12 +41,14 @@ class Periods:
 
     Attributes:
         max_runs: the schedule's limit, which is the number of its periods; None for no limit.
+        may_exceed_limit: an operator has overridden or restarted that limit, or a restore has lost part of its count.
     """
 
     def __init__(self, oracle, now_s):
         self._oracle, self._now_s, self._began_s = oracle, now_s, now_s()
         self._entries, self._pastes, self._made_up = [], {}, {}
         self._changes, self.max_runs = 0, None
+        self.may_exceed_limit = False
         self._numbers = count()
 
     def changed(self):
@@ -83,14 +85,18 @@ class Periods:
         return self._made_up.get(work, work) if at_s is None else (name, self._oracle.intent.timetable.period_of(at_s))
 
     def check(self):
-        """Check every effect of a pasted command, once all work has finished."""
+        """Check the number of instalments and every effect of a pasted command, once all work has finished."""
         paid = [each for each in self._entries if each.execution.completed]
         scheduled = {each.work for each in paid if each.work.startswith(SCHEDULE) and occurrence_of(each.work)[1]}
+        if self.max_runs and not self.may_exceed_limit:
+            self._oracle.counts["instalments"] += len(scheduled)
+            self._oracle.require(
+                len(scheduled) <= self.max_runs, f"more instalments than max_runs: {sorted(scheduled)}"
+            )
         for entry in (each for each in paid if each.paste):
             self._oracle.counts["pastes: effects"] += 1
             is_repeat = any(self._repeats(entry, other) for other in paid)
-            is_beyond_limit = entry.work in scheduled and len(scheduled) > (self.max_runs or len(scheduled))
-            for violation in promises.check_pasted_command(pays_again=is_repeat or is_beyond_limit):
+            for violation in promises.check_pasted_command(pays_again=is_repeat):
                 self._oracle.require(False, f"{violation}: {entry.work}, by `{entry.paste.command}`")
 
     def _repeats(self, pasted, other):

@@ -25,6 +25,7 @@ from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop
 FIRST_DUE_S = 3
 WRONG_BY_S = 2 * 86_400
 SETTLE_S = 0.2
+_EXCEEDS_LIMIT = ("backfill --force", "backfill --succeeded", "delete", "restore")
 
 
 class LastStep(NamedTuple):
@@ -392,6 +393,8 @@ class PairScenario(Deployment):
     async def _finish_limited_schedule(self):
         """Let a schedule reach its `max_runs`, and count its effects. The other final checks assume that it has no end."""
         await self.do_wait((self.oracle.periods.max_runs + 1) * PERIOD_S)
+        names = [each.args[0] for each in self.plan.actions if each.kind == "operator"]
+        self.oracle.periods.may_exceed_limit = any(name.startswith(_EXCEEDS_LIMIT) for name in names)
         self.oracle.periods.check()
 
     async def _check_required_work(self):

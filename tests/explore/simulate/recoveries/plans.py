@@ -78,6 +78,9 @@ def _draw_day(random, day, names):
         yield from _draw_session(random, random.uniform(70, 300), names)
     if random.random() < 0.3:
         yield random.uniform(200, 400), "finish_by_hand"
+    if random.random() < 0.3:  # before any session, which would resolve the work
+        yield 20, "trigger", random.choice(names), (), False
+        yield 60, "catch_up"
 
 
 def _draw_session(random, at_s, names):

@@ -238,6 +238,23 @@ class RecoveryScenario(Deployment):
                 self.oracle.manual[row["run_id"]] = work
                 self.application.script_of[row["run_id"]] = list(script)
 
+    async def do_catch_up(self):
+        """A colleague types the backfill and rerun of today's chain, and overlooks the manual runs that succeeded.
+
+        The colleague does check the bank for other payments, of which the cluster cannot know.
+        """
+        bank, day, runs = self.oracle, self._due_days()[-1], await self._list_runs()
+        works = [Work(name, day) for name in bank.chain]
+        paid_manually = {bank.manual.get(row["run_id"]) for row in runs if row["state"] == "Succeeded"}
+        is_checked = all(bank.is_wanted(work) and (bank.is_untouched(work) or work in paid_manually) for work in works)
+        if not is_checked or not (await self._list_unfinished()).isdisjoint(works):
+            return
+        bank.counts["typed commands after a manual run"] += not paid_manually.isdisjoint(works)
+        for row in runs:
+            if row["scheduled_for"] and row["state"] == "Failed" and self._work_of_run(row) == works[0]:
+                await self._terminal.command("rerun", row["run_id"])
+        await self._terminal.command(f"backfill {NAMESPACE}/{bank.chain[0]} --from {day} --to {day} --include-skipped")
+
     async def do_finish_by_hand(self):
         """Pay the rest of each partly done batch, or withdraw it, and resolve its runs as `recover` advises."""
         unfinished, bank = await self._list_unfinished(), self.oracle

@@ -127,7 +127,7 @@ def test_a_groups_answer_does_not_run_a_schedule_that_was_paid_by_hand_meanwhile
     if is_last_moment:
         person = Person(site.voter, *RUN, "5", "", intercept=before_first_change(colleague))
     else:
-        person = Person(site.voter, colleague, *RUN, "5", "")
+        person = Person(site.voter, colleague, *RUN, "5", "", "")
     assert "it may have done this work" in person.screen.partition("Your answer was not used")[2]
     assert paid(site) == ([0, 1, 3, 4] if is_last_moment else [])
 

@@ -199,7 +199,7 @@ def test_waiting_for_the_manual_run_shows_its_result():
     stopped(site, site.launch(site.due(1)))
     manual = site.launch(trigger(site))
     person = Person(site.voter, "w", *DONE, meanwhile=lambda: site.finish(manual, succeeded=True))
-    assert ["run" in choices for _, choices in person.asked()] == [False, True]
+    assert ["run" in choices for _, choices in person.asked()] == [False, False]
     assert "A manual run succeeded" in person.screen
     assert (person.code, pending(site)) == (0, set())
 

@@ -23,7 +23,9 @@ async def printed(work, line):
     return result.out + result.err
 
 
-@pytest.mark.parametrize("line", ["show {}", "rerun {}", "rerun --schedule demo/load --may-have-run --dry-run"])
+@pytest.mark.parametrize(
+    "line", ["show {}", "rerun {} --succeeded", "rerun --schedule demo/load --may-have-run --dry-run"]
+)
 async def test_the_rerun_of_an_upstream_names_the_manual_run_that_paid_its_dependant(line):
     work = await load_and_payout()
     load = work.fail(work.due(1, "load"))
@@ -37,7 +39,7 @@ async def test_the_backfill_of_an_upstream_names_the_manual_run_that_paid_its_de
     work.skip(1, 1, name="load")
     manual = await trigger_payout(work)
     work.succeed(manual)
-    line = f"backfill demo/load --from {work.at(1)} --to {work.at(1)} --include-skipped"
+    line = f"backfill demo/load --from {work.at(1)} --to {work.at(1)} --include-skipped --dry-run"
     assert f"(run {manual}); it may have done this work" in await printed(work, line)
 
 

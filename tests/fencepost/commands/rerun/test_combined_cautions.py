@@ -14,14 +14,14 @@ async def run_manually(site, name):
 
 async def caution_of(site):
     (item,) = await site.items()
-    return item["action"]["caution"]
+    return " ".join(each["text"] for each in item["reasons"])
 
 
 async def test_other_runs_do_not_hide_that_the_work_was_cut_off():
-    site = await site_with(schedule(max_runs=3))
+    site = await site_with(schedule())
     site.report(site.launch(site.due(1)), succeeded=False, reason="timeout", ended_ms=site.clock.now_ms)
     await run_manually(site, "payout")
-    assert re.fullmatch(r"A manual run succeeded .* max_runs = 3; .* it may have finished\.", await caution_of(site))
+    assert re.fullmatch(r"A manual run succeeded .* it may have finished\.", await caution_of(site))
 
 
 async def test_a_failed_upstream_names_each_dependant_that_was_run_manually():

@@ -280,12 +280,11 @@ def test_that_rerun_is_refused_while_the_manual_run_is_unfinished_and_accepted_o
     assert shop.paid_until(0) == [0]
 
 
-@pytest.mark.parametrize("way", ["override", "mark", "idempotent", "other parameters"])
+@pytest.mark.parametrize("way", ["override", "idempotent", "other parameters"])
 def test_that_rerun_is_accepted_if_it_is_deliberate_or_repeats_no_payment(way):
     shop = Shop(idempotent=way == "idempotent", retry={"attempts": 1}, params={"account": {"default": "all"}})
     run_id = fail_and_trigger(shop, "--param account=7" if way == "other parameters" else "")
-    marked = re.search(r"fencepost rerun .*", shop.cli("runs --outstanding"))[0]
-    shop.cli({"mark": marked, "override": f"rerun {run_id} --succeeded --because unpaid"}.get(way, f"rerun {run_id}"))
+    shop.cli({"override": f"rerun {run_id} --succeeded --because unpaid"}.get(way, f"rerun {run_id}"))
     assert (shop.paid_until(0), shop.outstanding()) == ([0, 0], [])
 
 

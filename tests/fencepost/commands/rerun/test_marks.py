@@ -483,6 +483,7 @@ async def test_a_rerun_without_a_mark_still_runs_and_under_false_warns_of_its_ow
 @both_verbs
 async def test_a_marked_command_does_not_repeat_the_caution_that_it_was_printed_with(verb):
     site, _ = await offered(verb)
+    site.clock.now_ms += 2 * 86_400_000  # a manual run of the same period would need an override
     site.succeed(await trigger(site))
     assert "manual run" in (await site.items())[0]["action"]["caution"]
     assert " may " not in str(await do(site, *await printed(site)))

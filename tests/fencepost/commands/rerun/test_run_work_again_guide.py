@@ -138,6 +138,14 @@ async def test_without_once_a_trigger_advises_resolving_the_failure(tmp_path):
     assert f"fencepost resolve {failed} --done" in (await billing.paste(trigger)).out
     assert billing.pay() == [None]
 
+
+async def test_a_manual_run_of_the_next_day_is_a_caution(tmp_path):
+    billing = Billing(tmp_path)
+    await billing.deploy(re.sub(r"(?m)^once = .*", "", SCHEDULE))
+    billing.fail(billing.due(1))
+    billing.clock.now_ms += 20 * HOUR_MS
+    await billing.paste(*commands("Trigger"))
+    billing.pay()
     (list_outstanding,) = commands("Cautions")
     assert without_ids((await billing.paste(list_outstanding)).out).startswith(shown_output("Cautions"))
 

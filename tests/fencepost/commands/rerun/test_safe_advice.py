@@ -218,18 +218,15 @@ async def test_idempotent_work_that_ran_beside_another_run():
     assert (await advice(site)).caution.startswith("An overlapping run succeeded at")
 
 
-@pytest.mark.parametrize("settings", [{}, {"idempotent": True, "retry": {"attempts": 1}}])
 @pytest.mark.parametrize("is_missed", [False, True])
-async def test_a_trigger_that_makes_up_for_the_day(settings, is_missed):
-    site, bank = await bank_with(daily(**settings))
+async def test_a_trigger_that_makes_up_for_the_day_of_idempotent_work(is_missed):
+    site, bank = await bank_with(daily(**HARMLESS))
     site.skip(six(0), six(0)) if is_missed else site.fail(site.due(six(0)))
     assert "outstanding work (1 in all), which a manual run does not settle" in (await bank.trigger()).out
     found = await advice(site)
-    own = "" if is_missed or settings else " It ran and failed; it may have had effects before that."
     ((manual,),) = site.db.execute("SELECT run_id FROM runs WHERE trigger_id IS NOT NULL")
     assert (
-        found.caution
-        == f"A manual run succeeded at 2026-01-01T07:00:00Z (run {manual}); it may have done this work.{own}"
+        found.caution == f"A manual run succeeded at 2026-01-01T07:00:00Z (run {manual}); it may have done this work."
     )
     assert found.may_have_run
     if is_missed:
@@ -278,11 +275,6 @@ async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_mis
         printed = await site.cli(f"{unmarked} --key {key}")
         assert (printed.code, "warnings" in printed.out) == (Exit.DONE, is_triggered)
         assert ("a manual run succeeded at 2026-01-01T07:00:00Z" in printed.out) is is_triggered
-    if is_triggered and not is_missed:
-        (withdrawal,) = re.findall("`(fencepost cancel .*?)`", printed.out)
-        await site.cli(withdrawal)
-        bank.work()
-        assert bank.paid == {0: 1}
 
 
 async def trigger_dialog(site):
@@ -340,9 +332,7 @@ async def test_a_manual_run_before_the_days_run_was_due():
     site, bank = await bank_with()
     await bank.trigger()
     site.skip(six(0), six(0))
-    found = await advice(site)
-    assert found.caution.startswith("A manual run succeeded")
-    assert await bank.paste(found.command) == {0: 2}
+    assert await advice(site) == Advice(None, None, may_have_run=True)
 
 
 async def test_the_caution_outlasts_the_manual_runs_record():
@@ -361,32 +351,19 @@ async def test_a_manual_run_of_a_dependant_is_a_reason_not_to_run_its_upstream()
     site, bank = await bank_with(daily("load"), schedule(after="load", required=False))
     site.skip(six(0), six(0), name="load")
     await bank.trigger()
-    found = await advice(site)
-    assert (found.caution.startswith("Its success starts demo/payout, where a manual"), found.may_have_run) == (
-        True,
-        True,
-    )
-    assert await bank.paste(found.command) == {0: 2}
+    assert await advice(site) == Advice(None, None, may_have_run=True)
+    (item,) = await site.items()
+    await bank.paste(re.findall("`(fencepost resolve .*?)`", item["note"])[0].replace("TEXT", "paid"))
+    assert await bank.paste((await advice(site)).command) == {0: 1}
 
 
 async def test_the_backfill_of_a_dependant_that_a_resolution_prints_has_its_caution():
-    site, bank = await bank_with(daily("load"), schedule(after="load"))
+    site, bank = await bank_with(daily("load"), schedule(after="load", **HARMLESS))
     failed = site.fail(site.due(six(0), "load"))
     await bank.trigger()
     *_, caution, command = (await site.cli(f"resolve {failed} --done --because 'by hand'")).out.splitlines()
     assert caution.startswith("A manual run succeeded")
     assert await bank.paste(command.strip()) == {0: 2}
-
-
-async def test_missed_days_of_a_schedule_with_max_runs():
-    site, bank = await bank_with(daily(max_runs=3))
-    site.skip(six(0), six(3), every=DAY)
-    found = await advice(site)
-    assert ("max_runs = 3" in found.caution, found.may_have_run) == (True, True)
-    await bank.paste(found.command)
-    for day in (4, 5, 6):
-        site.succeed(bank.pay(site.due(six(day))))
-    assert bank.paid.total() == 7
 
 
 @pytest.mark.parametrize(("last_day", "is_in_doubt"), [(0, True), (2, False), (2, True)])
@@ -631,14 +608,14 @@ async def test_submitting_a_failed_jobs_id_again_warns_and_runs_nothing():
 
 
 async def test_the_console_warns_before_it_acts():
-    site, bank = await bank_with()
+    site, bank = await bank_with(daily(**HARMLESS))
     failed = site.fail(site.due(six(0)))
     async with console((site.voter, site.follower)) as browser:
         await browser.sign_in()
         dialog = html.unescape(await browser.get("act/trigger?schedule=demo/payout"))
         assert ("does not settle" in dialog, "fencepost resolve" in dialog) == (True, False)
         await bank.trigger()
-        await site.apply(daily(command={"argv": ["payout"], "timeout_ms": 60_000}))
+        await site.apply(daily(command={"argv": ["payout"], "timeout_ms": 60_000}, **HARMLESS))
         (button,) = re.findall(r'hx-get="[./]*(act/rerun\?[^"]+)"', await browser.get("runs?outstanding=true"))
         for path in ("", "runs?outstanding=true", "schedules/demo/payout", f"runs/{failed}", html.unescape(button)):
             assert "A manual run succeeded at" in await browser.get(path), path
@@ -647,7 +624,7 @@ async def test_the_console_warns_before_it_acts():
 
 @pytest.mark.parametrize(("worker_minute", "shown"), [(7 * 60 + 1, "07:01"), (0, "07:00"), (DAY, "07:30")])
 async def test_a_success_is_dated_by_its_worker_within_its_permit_and_its_report(worker_minute, shown):
-    site, _ = await bank_with(daily())
+    site, _ = await bank_with(daily(**HARMLESS))
     site.skip(six(0), six(0))
     site.clock.now_ms = site.at_ms(7 * 60)
     await site.cli("trigger demo/payout")

@@ -51,12 +51,10 @@ async def test_a_dependant_does_not_rerun_an_upstream_that_was_cut_off(is_requir
 
 
 @pytest.mark.parametrize("is_missed", [False, True])
-@pytest.mark.parametrize("doubt", ["manual run", "max_runs"])
-async def test_an_upstream_does_not_start_a_dependant_whose_work_may_be_done(doubt, is_missed):
-    site = await site_with(schedule(), RECEIPT | ({"max_runs": 3} if doubt == "max_runs" else {}))
+async def test_an_upstream_does_not_start_a_dependant_whose_work_may_be_done(is_missed):
+    site = await site_with(schedule(), RECEIPT)
     site.skip(1, 1) if is_missed else site.fail(site.due(1))
-    if doubt == "manual run":
-        site.succeed((await site.named("/v1/trigger", "receipt"))["run_id"])
+    site.succeed((await site.named("/v1/trigger", "receipt"))["run_id"])
     assert await run_script(site) == []
 
 

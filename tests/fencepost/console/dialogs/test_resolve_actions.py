@@ -75,7 +75,7 @@ async def test_recovery_staff_cannot_resolve_a_failure_and_rerun_it_with_an_oper
 
 async def test_a_range_is_previewed_resolved_and_restored():
     driver = ScheduleDriver()
-    await driver.apply(HOURLY | {"max_runs": 3})
+    await driver.apply(HOURLY)
     driver.block(3)
     query = f"schedule=demo/tick&from={at(1)}&to={at(3)}"
     async with console((driver.owner, driver.follower)) as site:
@@ -84,7 +84,6 @@ async def test_a_range_is_previewed_resolved_and_restored():
         dialog, text = await act(site, "resolve-range", f"{query}&outcome=done")
         assert ("Resolve 2 occurrences of demo/tick as done?" in dialog, "has a run" in dialog) == (True, True)
         assert "2 occurrences are updated. 1 other is unchanged." in text
-        assert all("does not count toward max_runs = 3" in each for each in (dialog, text))
         assert "Resolved as done" in await site.get("schedules/demo/tick")
         await act(site, "resolve-range", f"{query}&outcome=undo")
         assert "Resolved as done" not in await site.get("schedules/demo/tick")

@@ -225,7 +225,10 @@ async def test_no_backfill_is_offered_while_a_manual_run_is_unfinished():
     manual = work.launch((await work.named("/v1/trigger"))["run_id"])
     async with serve(work) as site:
         await site.sign_in()
-        dialog = await press(site, await site.get(), "Backfill")
+        assert "act/backfill" not in await site.get()
+        dialog = await site.get(
+            f"act/backfill?schedule=demo/payout&from={work.at(1)}&to={work.at(1)}&include_skipped=true"
+        )
     assert (f"runs/{manual}" in dialog, "Run 1<" in dialog) == (True, False)
 
 

@@ -111,8 +111,7 @@ async def test_a_backfill_does_not_start_a_dependant_that_was_paid_by_hand():
     path = f"act/backfill?schedule=demo/load&from={work.at(1)}&to={work.at(1)}&include_skipped=true"
     async with serve(work) as site:
         await site.sign_in()
-        await submit(site, await site.get(path), is_paid=True)
-        assert launches(work) == []
+        assert "Run 1<" not in await site.get(path)
         await confirm(site, await press(site, await site.get(path), "Resolve demo/payout"), because="paid by hand")
         await submit(site, await site.get(path), is_paid=True)
     assert launches(work) == ["load"]

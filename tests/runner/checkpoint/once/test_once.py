@@ -218,15 +218,15 @@ def test_a_replaced_month_is_not_paid_again_under_a_shorter_per(day, has_finishe
     assert payout.paid == [1]
 
 
-@pytest.mark.parametrize(("params", "counted"), [({}, 1), ({"dry_run": True}, 0)])
-def test_an_occurrence_that_its_permit_skips_counts_toward_max_runs_only_if_replaced(params, counted):
+@pytest.mark.parametrize("params", [{}, {"dry_run": True}])
+def test_an_occurrence_that_its_permit_skips_counts_toward_max_runs_once(params):
     payout = Payout.declared(max_runs=1, overlap="allow")
     manual, occurrence = payout.trigger(1, 5.9, **params), payout.due(1)
     payout.pay(manual)
     assert not payout.start(occurrence)
-    assert payout.row.planned_runs == counted
+    assert payout.row.planned_runs == 1
     assert not payout.start(payout.rerun(occurrence))
-    assert payout.row.planned_runs == counted
+    assert payout.row.planned_runs == 1
 
 
 def test_a_replaced_occurrence_is_the_last_that_max_runs_allows():

@@ -38,7 +38,7 @@ def switch(driver: CheckpointDriver, *, enabled: bool, catch_up: bool = False) -
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
 def test_backfilled_runs_queue_oldest_first_behind_the_slot_holder(overlap: str) -> None:
-    driver = driver_of(overlap=overlap, queue_limit=1, max_runs=1, max_concurrent=1)
+    driver = driver_of(overlap=overlap, queue_limit=1, max_concurrent=1)
     operation = Trigger(driver.operation(), "demo", "tick")
     holder = driver.do(operation).detail["run_id"]
     result = backfill(driver, 1_000, 2_000, 3_000)

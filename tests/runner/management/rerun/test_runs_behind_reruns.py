@@ -228,7 +228,7 @@ async def interleave(site):
     triggered = (await site.post("trigger"))["run_id"]
     site.advance(4.5)
     await site.post("enable")
-    await site.backfill(3, 4)
+    await site.post("backfill", NAME | {"from": at(3), "to": at(4), "succeeded": True})  # despite the manual run
     site.advance(5)
     return running, triggered
 

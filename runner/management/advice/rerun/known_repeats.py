@@ -1,0 +1,179 @@
+"""Finds past work that a rerun or backfill is known to repeat, so that only `succeeded` runs it.
+
+It is known to repeat work that a person has reported as partly done, and work that a manual run with the same period
+and parameters has done or is doing. That includes the work of each dependant that its success would start. Under `once`
+no manual run counts, because the permit decides between the two runs.
+
+The owner refuses such a request before it proposes it, because periods need the calendar.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from datetime import UTC
+from typing import Final, NamedTuple
+
+from fencepost.duration import MS_PER
+from fencepost.models.once import PERIOD_OMITTED
+from fencepost.models.outstanding.resolutions import PARTLY_DONE
+from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.schedules import REPEATS_MANUAL_RUN
+from fencepost.runner.calendar.periods import Unit, period_of, unit_of
+from fencepost.runner.checkpoint.apply.rerun.backfill import occurrence_run_id
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.states.dependency import Upstream
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.access import events
+from fencepost.runner.checkpoint.tables.rerun import nearby_runs
+from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.rerun.manual_params import has_default_params, have_other_params
+from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
+from fencepost.runner.management.advice.rerun.repeat_evidence import has_harmful_effects, is_harmful_to_repeat
+from fencepost.runner.management.advice.rerun.rerun_dependants import follow_success
+from fencepost.runner.management.forms.advice import Advice
+
+_OVERRIDE: Final = "--succeeded (succeeded=True in Python)"
+
+
+class Repeat(NamedTuple):
+    """Why running some work would repeat an effect.
+
+    Attributes:
+        selector: the arguments with which `resolve` closes the work that would be repeated.
+        manual: the run that has done that work or is doing it; None if the work is partly done.
+        is_of_dependant: resolving it lets the requested work run.
+    """
+
+    selector: str
+    manual: Run | None = None
+    is_of_dependant: bool = False
+
+    @property
+    def code(self) -> str:
+        return PARTLY_DONE if self.manual is None else REPEATS_MANUAL_RUN
+
+    @property
+    def kind(self) -> str:
+        """The value of `repeats` in a run's details."""
+        return PARTLY_DONE if self.manual is None else "dependant" if self.is_of_dependant else "manual_run"
+
+    @property
+    def note(self) -> str:
+        """What a list of outstanding work says in place of a command. Its caution names the manual run."""
+        if self.manual is None:
+            return "Do the rest by hand, and then resolve it."
+        if self.is_of_dependant:
+            return f"If the dependant's manual run has done its work, first run `{format_resolve(self.selector)}`."
+        return (
+            "If the manual run did other work, `fencepost docs jobs/run-work-again#overrides` explains how to run this."
+        )
+
+    @property
+    def advice(self) -> Advice:
+        command = format_resolve(self.selector)
+        if (manual := self.manual) is None:
+            fix = f"do the rest by hand, and run {{}}; to repeat that part, add {_OVERRIDE}"
+            return Advice("the work was reported as partly done", fix, command)
+        result = "has succeeded in" if manual.state in TERMINAL else f"is {manual.state.value} for"
+        subject = f"manual run {manual.run_id}"
+        if self.is_of_dependant:
+            subject += f" of the dependant {manual.namespace}/{manual.schedule}"
+        return Advice(
+            f"{subject} {result} the same period, so this would probably repeat its work",
+            f"once it has done that work, {'first ' * self.is_of_dependant}run {{}}; for other work, add {_OVERRIDE}",
+            command,
+        )
+
+
+def find_repeat_of_run(commit: Commit, run: Run) -> Repeat | None:
+    """Return what the rerun of a finished run would repeat."""
+    db, schedule = commit.cache.db, commit.cache.schedule_of(run)  # a flush would evict the finished runs
+    if run.is_delivery:
+        return None  # its receiver drops a repeated key
+    if events.is_partly_done(db, run):
+        return Repeat(run.run_id)
+    if run.is_job or run.is_notification:
+        return None
+    if is_harmful_to_repeat(commit, run) and (manual := _find_making_up_run(db, schedule, run)):
+        return Repeat(run.run_id, manual)
+    at_ms = run.scheduled_for_ms
+    return None if at_ms is None else _find_in_dependants(commit, schedule, [at_ms]).get(at_ms)
+
+
+def find_repeats_of_occurrences(commit: Commit, schedule: Schedule, times_ms: Sequence[int]) -> dict[int, Repeat]:
+    """Return what a backfill of these ascending times would repeat, by time."""
+    if not times_ms:
+        return {}
+    repeats = _find_in_dependants(commit, schedule, times_ms) | _find_in_schedule(commit, schedule, times_ms)
+    for at_ms in times_ms:
+        skipped = queries.run(commit.tables, occurrence_run_id(commit.head, schedule, at_ms))
+        if skipped is not None and not skipped.is_delivery and events.is_partly_done(commit.tables, skipped):
+            repeats[at_ms] = Repeat(skipped.run_id)
+    return repeats
+
+
+def needs_single_rerun(commit: Commit, run: Run) -> bool:
+    """Return whether a bulk rerun passes over a run, because its work may be done and is harmful to repeat."""
+    return has_harmful_effects(commit, run) or find_repeat_of_run(commit, run) is not None
+
+
+def _find_making_up_run(db: sqlite3.Connection, schedule: Schedule, run: Run) -> Run | None:
+    # A manual run that had finished before this run was created was an extra one. But an omitted period gets its run
+    # only at its former time, and the apply's warning may have been acted on before then.
+    since_ms = 0 if run.reason == PERIOD_OMITTED else run.created_ms
+    for period in _manual_periods(db, schedule, since_ms):
+        manual = period.run
+        has_period = manual.run_id != run.run_id and period.may_do_work_of(period.time_of_run(run))
+        if has_period and not have_other_params(db, run, manual):
+            return manual
+    return None
+
+
+def _find_in_dependants(commit: Commit, upstream: Schedule, times_ms: Sequence[int]) -> dict[int, Repeat]:
+    repeats = {}
+    for dependant in _downstream(commit, upstream):
+        for at_ms, repeat in _find_in_schedule(commit, dependant, times_ms).items():
+            run_id = occurrence_run_id(commit.head, upstream, at_ms)
+            success = Upstream(run_id=run_id, at_ms=at_ms, succeeded=True, is_backfilled=True)
+            started = (
+                each.schedule for each in follow_success(commit, upstream.spec.full_name, success) if each.starts
+            )
+            if at_ms not in repeats and dependant.spec.qualified_name in started:
+                repeats[at_ms] = repeat._replace(is_of_dependant=True)
+    return repeats
+
+
+def _downstream(commit: Commit, upstream: Schedule) -> Iterator[Schedule]:
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*upstream.spec.full_name)):
+        yield dependant
+        yield from _downstream(commit, dependant)
+
+
+def _find_in_schedule(commit: Commit, schedule: Schedule, times_ms: Sequence[int]) -> dict[int, Repeat]:
+    """Match a schedule's own manual runs with occurrences that never launched."""
+    db, repeats = commit.cache.db, dict[int, Repeat]()
+    for period in _manual_periods(db, schedule, _earliest_period_ms(db, schedule, times_ms[0])):
+        if not is_harmful_to_repeat(commit, period.run) or not has_default_params(db, schedule, period.run):
+            continue
+        for at_ms in times_ms:
+            if at_ms not in repeats and period.may_do_work_at(at_ms):
+                record, at = queries.run_or_skip_at(db, schedule.schedule_id, at_ms), format_timestamp(at_ms)
+                by_time = f"{schedule.spec.qualified_name} --from {at} --to {at}"
+                repeats[at_ms] = Repeat(record.run_id if isinstance(record, Run) else by_time, period.run)
+    return repeats
+
+
+def _earliest_period_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> int:
+    """Return a time before which an occurrence's period cannot begin, whatever its zone."""
+    unit = unit_of(coverage.root_of(db, schedule).spec.trigger) or Unit.DAY
+    return period_of(unit, max(0, at_ms - MS_PER["d"]), 0).span_in(UTC).start_ms - MS_PER["d"]
+
+
+def _manual_periods(db: sqlite3.Connection, schedule: Schedule, since_ms: int) -> Iterator[ManualPeriod]:
+    """Yield the periods of the manual runs that are unfinished, or have succeeded since a time."""
+    for summary in () if schedule.spec.once else nearby_runs.manual(db, schedule.schedule_id, since_ms):
+        manual = queries.run(db, summary.run_id) if summary.is_success or summary.state not in TERMINAL else None
+        if manual is not None and (period := ManualPeriod(db, schedule, manual)).has_calendar:
+            yield period
