@@ -10,7 +10,7 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
     "declared": {
         **_KILLED_PROCESSES,
         r".*(/resolve/range 200|\.resolve_range\(\))\.warnings": "no warning that `max_runs` has made needless",
-        r"python fencepost\.Resolve(Range|Period)Result\((5: )?warnings": "likewise; a period keeps its own",
+        r"python fencepost\.Resolve(Range|Period)Result(\.|\((5: )?)warnings": "likewise; a period keeps its own",
         r"cli restore --freeze": "no option that has no effect",
     },
     "observed": {
