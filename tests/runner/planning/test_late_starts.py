@@ -9,10 +9,12 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ExtendDeadlines
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import plan_before_edit
+from tests.support.console import console
 from tests.support.live_management import NAME
 from tests.support.management import decoded
 from tests.support.occurrences import ScheduleDriver
 from tests.support.payroll import NEXT, PREVIOUS, Payroll, ms
+from tests.support.required import schedule, site_with
 
 DAILY = {"cron": "0 9 * * *", "exclude": None, "idempotent": True, "since": "01-05 00:00"}  # from a Monday
 HOUR = {"catch_up": {"window_s": 3_600}}
@@ -137,6 +139,23 @@ async def test_a_list_names_the_default_and_an_export_keeps_it(settings, default
     (exported,) = decoded(await site.owner.ask("GET", "/v1/schedules/demo/tick"))["schedules"]
     assert ("window_s" in exported["catch_up"]) == (default is None)
     assert (await site.apply(exported))["schedules"][0]["outcome"] == "unchanged"
+
+
+async def test_show_the_console_and_the_audit_log_report_the_default():
+    site = await site_with(schedule(cron="0 9 * * *", idempotent=True, **HOUR))
+    assert "# catch_up.window" not in (await site.cli("show demo/payout")).out
+    await site.apply(schedule(cron="0 9 * * *", idempotent=True))
+    (line,) = (each for each in (await site.cli("show demo/payout")).out.splitlines() if "catch_up.window" in each)
+    assert line.startswith("# catch_up.window: until the next")
+    changes = [
+        change["key"]
+        for event in await site.get("/v1/events")
+        for change in (event.get("fact") or {}).get("changes") or ()
+    ]
+    assert changes == ["catch_up.window"]
+    async with console((site.voter, site.follower)) as browser:
+        await browser.sign_in()
+        assert "until the next occurrence" in await browser.get("schedules/demo/payout")
 
 
 async def test_an_extension_neither_revives_a_run_nor_shortens_its_deadline():
