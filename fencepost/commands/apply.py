@@ -31,7 +31,7 @@ from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
 lazy from fencepost.client.application.declared_schedules import declared_entries
 lazy from fencepost.process.code_checks import call_warnings
-lazy from fencepost.schedules.django_zone import describe_zoneless, find_zoneless
+lazy from fencepost.process.django_zone import describe_zoneless, find_zoneless
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 

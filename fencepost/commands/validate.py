@@ -17,8 +17,8 @@ from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.task import registered
 lazy from fencepost.process.code_checks import check_decorators, code_warnings
 lazy from fencepost.process.definitions import compare_second_import, load_definitions
+lazy from fencepost.process.django_zone import zone_notes
 lazy from fencepost.process.source_notes import source_notes
-lazy from fencepost.schedules.django_zone import zone_notes
 lazy from fencepost.schedules.json_schema import schedule_file_schema
 lazy from fencepost.schedules.validation import NextOccurrence, Report, validate
 

@@ -33,7 +33,7 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.definitions import Applied
 from fencepost.models.jobs import JobForm
 from fencepost.models.runs import ShowForm
-from fencepost.schedules.django_zone import zone_notes
+from fencepost.process.django_zone import zone_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.task_settings import invalid_setting_notes
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook

@@ -25,7 +25,6 @@ from fencepost.models.status.cluster import MAX_SOURCE_CHARS, REPORT_REFUSAL, RE
 from fencepost.models.wording import abbreviate, printable
 from fencepost.process.dev.loading_process import Loaded, load_in_new_process
 from fencepost.process.source_notes import source_notes
-from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
@@ -38,6 +37,8 @@ PENDING_PREFIX: Final = "+"
 """In the state file, marks a name whose apply has started but may not have completed."""
 
 _TRANSIENT_CODES: Final = frozenset({None, "service_unavailable"})
+_WITHDRAWALS_SINCE: Final = 13
+"""The first cluster version that accepts `DisableBody.withdrawn`."""
 _IN_PROCESS: Final = "process "
 """Begins the execution ID of an in-process task."""
 _COMMAND_AT_STOP: Final = "keeps running, and the next start reattaches to it"
@@ -244,7 +245,7 @@ class ScheduleFollower:
 
     def _withdraw(self, names: Sequence[str]) -> None:
         """Pause the definitions that are no longer declared."""
-        may_say_why = bool(names) and Feature.OPEN_PAUSES.is_in(self._client.read(api.status()).value.cluster_version)
+        may_say_why = bool(names) and self._client.read(api.status()).value.cluster_version >= _WITHDRAWALS_SINCE
         for namespace, _, name in (each.partition("/") for each in names):
             self._send_change(DISABLE_SCHEDULE.call(DisableBody(namespace, name, withdrawn=may_say_why)))
 

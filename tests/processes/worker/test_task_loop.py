@@ -111,9 +111,7 @@ def app(tmp_path):
 @pytest.fixture
 def submit(app):
     with Client.from_config(app.cluster.dir / "operator.toml") as client:
-        yield lambda task, **options: client.submit(
-            task, namespace="shop", id=os.urandom(4).hex(), **options
-        )
+        yield lambda task, **options: client.submit(task, namespace="shop", id=os.urandom(4).hex(), **options)
 
 
 def wait_for_effect(app, text):

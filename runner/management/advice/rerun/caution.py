@@ -22,10 +22,10 @@ from fencepost.models.rerun.reason_codes import CODES
 from fencepost.models.rerun.reason_text import describe_reasons
 from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.wording import MAX_NAMED
-from fencepost.runner.checkpoint.records import Attempt, AttemptState
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.repeats import asked_by_undeclared_list, gave_up
-from fencepost.runner.checkpoint.states.run import TERMINAL, RunState
+from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import RunSummary
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import CUT_OFF, INTERRUPTED, PERMANENT
