@@ -8,7 +8,6 @@ import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence, Sized
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
 
@@ -113,13 +112,14 @@ async def open_worker(
             in_process.calls.is_worker_stopping = lambda: worker.is_draining
             in_process.calls.report_leftovers = worker.report_leftovers
             in_process.withhold_tasks = worker.withhold_tasks
-            setup.lifespans.on_crash = partial(call_on, asyncio.get_running_loop(), _stop_after_crash, setup, worker)
+            loop = asyncio.get_running_loop()
+            setup.lifespans.on_crash = lambda failure: call_on(loop, _stop_after_crash, setup, worker, failure)
             if setup.tasks:
                 await run_on(in_process.task_loop, setup.lifespans.enter(is_stopping))
                 in_process.process_lock.acquire()
             oom_kills = in_process.oom_kills if setup.tasks else None
             monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls, oom_kills)
-            monitoring = asyncio.get_running_loop().create_task(monitor.run(setup.restart))
+            monitoring = loop.create_task(monitor.run(setup.restart))
             try:
                 yield worker
             finally:
