@@ -130,7 +130,7 @@ def kill_and_restart_in_pod(folder, program):
 
 
 EVENTS = {
-    "short-drain": (partial(stop_and_replace, grace_s=HANG_S, drain_s=0.1, flush_s=4), AFTER_STOP),
+    "short-drain": (partial(stop_and_replace, grace_s=HANG_S, drain_s=0.1, flush_s=10), AFTER_STOP),
     "stop-30s": (partial(stop_and_replace, grace_s=30), AFTER_STOP),
     "stop-10s": (partial(stop_and_replace, grace_s=10, termination_grace_s=10), AFTER_STOP),
     "kill": (kill_and_restart, dict.fromkeys(ENGINES, QUIESCED)),

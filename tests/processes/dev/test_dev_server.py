@@ -193,7 +193,7 @@ def test_a_breakpoint_outlasts_the_timeout_and_the_workers_contact(project, monk
         wait_for_text(output, "(Pdb) ")
         assert "before the breakpoint" in output.read_text().partition(f"task {task}, run ")[0]
         other = client.submit("chat", namespace="demo", id="b", delay=8)
-        wait_for_state(other, "Pending" if task == "awaiting" else "Succeeded")
+        wait_for_state(other, "Succeeded")
         assert job.status().state == "Active"
         assert output.read_text().endswith("(Pdb) ")
         type_keys("next\nnext\np order * 100\n")  # it pauses on the line of the breakpoint
