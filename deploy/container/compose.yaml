@@ -58,6 +58,7 @@ services:
     <<: *part
     hostname: worker1
     command: [worker, --config, /etc/fencepost-worker/worker.toml]  # no --hand-over: jobs die with the container
+    environment: {FENCEPOST_TERMINATION_GRACE: "30"}  # otherwise it allows for the 10 s of a plain `docker stop`
     volumes: ["worker1:/etc/fencepost-worker"]
     depends_on: [node1, node2, node3]  # stops before the voters, so that they receive its final reports
 
