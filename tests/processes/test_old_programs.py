@@ -1,4 +1,4 @@
-"""Real programs before 0.12.0 beside this release: each is refused or works, and no result is lost."""
+"""Real programs of earlier releases beside this release: each is refused or works, and no result is lost."""
 
 import sqlite3
 import urllib.error
@@ -11,7 +11,7 @@ import fencepost
 from fencepost.config.client_file import load_client
 from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.processes.recovery.test_rollback import trigger, wait_for_state
-from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, wait_for
+from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
 from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
@@ -73,6 +73,20 @@ def test_a_worker_of_0_11_reports_its_result(tmp_path):
         wait_for_only_success(cluster)
         wait_for_state(cluster, trigger(cluster, "pay"), "Succeeded")
         assert list(launches(tmp_path, "pay").values()) == [1, 1]
+
+
+def test_a_worker_of_0_12_gets_no_command_that_it_would_run_wrongly(tmp_path):
+    settings = {"piped": "pipefail = true", "unprivileged": 'user = "@unprivileged"', "plain": ""}
+    made = Cluster(tmp_path, voters=1).set_timing(poll_s=0.5, **STABLE_OWNER)
+    with running_cluster(tmp_path, workers=0, made=made) as cluster:
+        cluster.apply(
+            "".join(command_schedule(name, RECORD_LAUNCH, every="365d") + key for name, key in settings.items())
+        )
+        *newer, plain = (trigger(cluster, name) for name in settings)
+        cluster.start("worker", program=release_build("0.12.0"))
+        wait_for_state(cluster, plain, "Succeeded")  # the other two were due first
+        assert [cluster.json("show", each)["attempts"] for each in newer] == [[], []]
+        assert [launches(tmp_path, name).total() for name in settings] == [0, 0, 1]
 
 
 @pytest.mark.parametrize("release", [pytest.param("0.10.0", marks=pytest.mark.exhaustive), "0.11.0"])
