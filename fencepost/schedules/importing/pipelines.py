@@ -10,10 +10,13 @@ from msgspec import UNSET, UnsetType
 from fencepost.runner.program_name import split_commands
 from fencepost.schedules.importing.background import COMMAND_OPTION, SHELL_RUNNERS
 from fencepost.schedules.importing.job import Review
-from fencepost.worker.protocol.pipelines import has_pipeline, shell_line
+from fencepost.worker.protocol.pipelines import branches_on_pipeline, has_pipeline, shell_line
 
-_ROUTINELY_FAILS: Final = re.compile(r"(?<![\w.=-])(?:head|yes|\w{0,3}grep)(?![\w./=-])")
-"""`head` and `yes` end in a broken pipe, and `grep` fails without a match."""
+_ROUTINELY_FAILS: Final = re.compile(
+    r"(?<![\w.=-])(head|yes|\w{0,3}grep|sed(?=\s[^|]*(?<![A-Za-z])[qQ]\b)|\w?awk(?=\s.*\bexit\b))(?![\w./=-])"
+    r"|\|[\s{(]*(?:IFS=\S* +)?(read)\b"
+)
+"""`grep` fails without a match. The others end in a broken pipe, because a reader stops early."""
 _ONLY_LAST: Final = "only the last command of the pipeline can fail the run, as before"
 
 
@@ -26,10 +29,14 @@ def pipefail_for(argv: Sequence[str], review: Review) -> bool | UnsetType:
         note_inner_pipeline(words, review)
     if not has_pipeline(line) or "pipefail" in line:
         return UNSET
-    if found := _ROUTINELY_FAILS.search(line):
-        review.note(f"{_ONLY_LAST}, because {found[0]} can fail a sound one; otherwise set command.pipefail = true")
-        return UNSET
-    return True
+    if branches_on_pipeline(line):
+        risk = "could change which commands this line runs"
+    elif found := _ROUTINELY_FAILS.search(line):
+        risk = f"could fail the run although nothing is wrong, because the line uses {found[1] or found[2]}"
+    else:
+        return True
+    review.note(f"{_ONLY_LAST}; setting pipefail = true would count the others, but {risk}")
+    return UNSET
 
 
 def note_inner_pipeline(argv: Sequence[str], review: Review) -> None:

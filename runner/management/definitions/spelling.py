@@ -24,10 +24,14 @@ from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.definitions.policies import InvalidDefinition
-from fencepost.worker.protocol.pipelines import has_pipeline
+from fencepost.worker.protocol.pipelines import branches_on_pipeline, has_pipeline
 from fencepost.worker.protocol.targets import CommandTarget
 
 STRING_MAPS: Final = frozenset({"env", "headers"})
+_CHOOSE_PIPEFAIL: Final = (
+    "this line may test a pipeline's status, which pipefail can invert; set command.pipefail = false to count only the"
+    " last command, as `if list | grep -q ID` needs, or true to count every command"
+)
 SHELL: Final = ("sh", "-c")
 
 _FIELD_NAMES: Final = {key: field for field, key in FILE_KEYS.items()}
@@ -183,6 +187,8 @@ def _expand_shell(command: object, keys: Keys) -> object:
         case {"shell": _, "argv": _}:
             raise InvalidDefinition((*keys, "shell"), "specify either shell or argv, not both")
         case {"shell": str(line), **rest} if line.strip() and "\0" not in line:
+            if "pipefail" not in rest and branches_on_pipeline(line):
+                raise InvalidDefinition((*keys, "shell"), _CHOOSE_PIPEFAIL)
             default: dict[Any, object] = {"pipefail": True} if has_pipeline(line) else {}
             return default | {"argv": [*SHELL, line], **rest}
         case {"shell": _}:

@@ -1,5 +1,7 @@
 """Applies that give `pipefail` to a pipeline which an earlier release stored."""
 
+import subprocess
+
 import pytest
 
 from fencepost.errors import InputError
@@ -79,4 +81,54 @@ def test_before_its_cluster_version_the_apply_succeeds_without_it(site, monkeypa
         assert "note: demo/dump" in site.deploy(file=[entry])
     assert not has_pipefail(site)
     site.deploy(file=[entry])
+    assert has_pipefail(site)
+
+
+PAID = "seq 200000 | grep -qx 1"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"if {PAID}; then :; else echo pay; fi",
+        f"if false; then :; elif ! {PAID}\nthen echo pay; fi",
+        f"paid() {{ {PAID}; }}; if paid; then exit; fi; echo pay",
+        f"until {PAID}; do echo pay; break; done",
+        f"true && ! {PAID} && echo pay",
+        f"{PAID} && true || echo pay",
+        f"({PAID}) || echo pay",
+        f"{PAID} && exit; echo pay",
+        f'{PAID}; [ "$?" = 0 ] && exit; echo pay',
+        f'[ -z "$({PAID} && echo paid)" ] && echo pay',
+        "(echo paid; false) | tail -1 >/dev/null || echo pay",
+    ],
+)
+def test_a_guard_that_it_would_invert_is_refused_until_its_author_chooses(site, line):
+    def pays():
+        option = "-o" if has_pipefail(site) else "+o"
+        return (
+            b"pay" in subprocess.run(["bash", option, "pipefail", "-c", line], capture_output=True, check=False).stdout
+        )
+
+    site.deploy(file=[hourly("dump", command={"argv": ["sh", "-c", line]})])
+    with pytest.raises(InputError, match=r"command\.pipefail"):
+        site.deploy(file=[hourly("dump", command={"shell": line})])
+    assert not pays()
+    for choice in (False, True):
+        site.deploy(file=[hourly("dump", command={"shell": line, "pipefail": choice})])
+        assert pays() == choice
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "cd /srv && dump | gzip > new 2>&1 && mv new old\n",
+        "cd /srv || exit; if [ ! -e lock ]; then dump | gzip; fi",
+        "find . ! -name a | while read -r name; do send $name; done",
+        "{ list || true; } | head",
+        "dump | mail -s 'if not, then || !' ops",
+    ],
+)
+def test_a_line_that_does_not_branch_on_its_pipeline_needs_no_choice(site, line):
+    site.deploy(file=[hourly("dump", command={"shell": line})])
     assert has_pipefail(site)

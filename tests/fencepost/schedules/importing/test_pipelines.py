@@ -34,6 +34,11 @@ def succeeds(command):
         ("true --yes header | cat", True, False),
         ("yes | head -1", True, True),
         ("echo a | /bin/grep b | cat", True, True),
+        ("/usr/bin/seq 99999 | sed 1q", True, True),
+        ("/usr/bin/seq 99999 | awk {exit}", True, True),
+        ("/usr/bin/seq 99999 | read first", True, True),
+        ("false | sed s/q1/b/ | while read line; do :; done", False, False),
+        ("if false | cat; then true; else false; fi", True, True),
     ],
 )
 def test_only_a_real_failure_fails_the_job(tmp_path, source, line, is_sound, has_note):
