@@ -97,6 +97,7 @@ class PreparedCall:
         if not self.is_async:  # the call's own thread is not work in flight
             return await asyncio.to_thread(self._call_in_this_thread, tracker)
         CURRENT_TRACKER.set(tracker)
+        tracker.loop = asyncio.get_running_loop()
         return await call_async(self.function, self.run, (*registered_hooks(), self._note_interruption))
 
     def _call_in_this_thread(self, tracker: Tracker) -> Result:

@@ -219,5 +219,6 @@ def _call_tracked(
         return ending.finish(call_blocking(call.function, run, call.hooks))
     body = loop.create_task(call_async(call.function, run, call.hooks))
     instrumentation.install_on_loop(loop)
+    tracker.loop = loop
     signals.install(body)
     return ending.finish(loop.run_until_complete(body), loop)

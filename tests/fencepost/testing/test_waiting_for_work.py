@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -48,7 +49,27 @@ def define_mail(how, release, sent):
     def with_thread():
         threading.Thread(target=send, name="mailer", daemon=how == "daemon").start()
 
-    fencepost.task("mail")(with_task if how == "asyncio" else with_thread)
+    async def with_direct_task():
+        asyncio.Task(send_async())
+
+    def with_callback():
+        is_added, is_called = threading.Event(), threading.Event()
+
+        def callback(_):
+            if how == "callback":
+                is_called.set()
+                send()
+            else:
+                pool.submit(send)
+                is_called.set()
+
+        pool = ThreadPoolExecutor(1)
+        pool.submit(is_added.wait).add_done_callback(callback)
+        is_added.set()
+        is_called.wait()
+
+    tasks = {"asyncio": with_task, "Task": with_direct_task, "callback": with_callback, "second job": with_callback}
+    fencepost.task("mail")(tasks.get(how, with_thread))
 
 
 def run_mail(*, is_async):
@@ -63,7 +84,7 @@ def run_mail(*, is_async):
 
 @pytest.mark.usefixtures("release_once_awaited")
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("how", ["thread", "daemon", "asyncio"])
+@pytest.mark.parametrize("how", ["thread", "daemon", "asyncio", "Task", "callback", "second job"])
 def test_the_work_is_done_when_the_job_has_succeeded(release, how, is_async):
     define_mail(how, release, sent := [])
     assert (run_mail(is_async=is_async), sent) == ("Succeeded", ["mail"])

@@ -359,6 +359,7 @@ class Call:
         """Create the asyncio task of an `async def`. Runs on the tasks' loop."""
         loop = asyncio.get_running_loop()
         instrumentation.install_on_loop(loop)
+        self._tracker.loop = loop
         self._body = loop.create_task(self._labelled(Call._run_async)(due_s), context=context)
         if not self._body.done():  # an eager task factory may have run it already
             self._body.add_done_callback(self._on_body_aborted)

@@ -63,6 +63,7 @@ def install() -> None:
     thread_context.install()  # first, or its wrapper would pass for the caller of `Thread.start`
     _patch_with_tracking(ThreadPoolExecutor, "submit", _submit_to_thread)
     _patch_with_tracking(ProcessPoolExecutor, "submit", partial(_submit_and_track, "process pool job"))
+    _patch_with_tracking(Future, "add_done_callback", _add_callback)
     _patch_with_tracking(threading.Thread, "start", _start_thread)
     _patch_with_tracking(ApplyResult, "__init__", _submit_to_pool)
     _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
@@ -190,6 +191,16 @@ def _submit_and_track(name: str, tracker: Tracker, submit: Original, /, *args: A
     future = submit(*args, **kwargs)
     tracker.add_future(future, name)
     return future
+
+
+def _add_callback(tracker: Tracker, add: Original, future: Future[Any], /, fn: Original) -> None:
+    """Track the application's callback of a tracked job. The job's future is done before its callbacks run."""
+    is_plumbing = any(module in {"asyncio.futures", Tracker.__module__} for module, _ in _callers())
+    if tracker.has_future(future) and not is_plumbing and _called_by_application(tracker):
+        gate = Future[None]()
+        tracker.add_future(gate, "callback of a job")
+        fn = partial(_run_with_tracker, tracker, _run_unless_cancelled, gate, partial(_call_for_application, fn))
+    add(future, fn)
 
 
 def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /, *args: Any, **kwargs: Any) -> None:

@@ -10,7 +10,8 @@ from enum import IntEnum
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from fencepost.worker.task import EXITING_HOOKS
+from fencepost.worker.application_code import is_application_code
+from fencepost.worker.task import CURRENT_TRACKER, EXITING_HOOKS
 
 if TYPE_CHECKING:
     from fencepost.worker.engine.tracked_process import ProcessHandle, TrackedProcess
@@ -58,6 +59,7 @@ class Tracker:
         exits: how its subprocesses exited; only for an in-process task of a worker.
         helpers: names the work that is no longer awaited, because it counts as a helper.
         killed: names an awaited process that a signal from outside the task ended, after the function had finished.
+        loop: the event loop of an `async def`.
         is_closed: the attempt has an outcome, and later work is ignored.
         has_had_work: something was tracked, even if it has finished.
         threads: the IDs of the threads that are running the function or one of its jobs.
@@ -65,12 +67,13 @@ class Tracker:
 
     __slots__ = (
         *("_completed", "_is_waiting", "_items", "_lock", "_marks_new_work", "_prune_at"),
-        *("children", "exits", "has_had_work", "helpers", "is_closed", "killed", "package", "threads"),
+        *("children", "exits", "has_had_work", "helpers", "is_closed", "killed", "loop", "package", "threads"),
     )
 
     def __init__(self, package: str, exits: SubprocessExits | None = None) -> None:
         self.package = package
         self.exits = exits
+        self.loop: asyncio.AbstractEventLoop | None = None
         self.children: dict[asyncio.Task[Any], bool] = {}
         self.is_closed = self.has_had_work = self._marks_new_work = self._is_waiting = False
         self.threads: set[int] = set()
@@ -81,11 +84,12 @@ class Tracker:
 
     def add_future(self, future: Future[Any] | asyncio.Future[Any], name: str, role: Role = Role.WORK) -> None:
         """Track the work's own future until it is done. One that only wraps it can be cancelled while the work runs."""
-        has_failed = partial(_has_failed, future)
-        self._add(
-            future, _Item(name, lambda: not future.done(), has_failed, lambda: role, delays_exit=role is Role.WORK)
-        )
+        is_running, has_failed = partial(_is_pending, future), partial(_has_failed, future)
+        self._add(future, _Item(name, is_running, has_failed, lambda: role, delays_exit=role is Role.WORK))
         future.add_done_callback(self._finish)
+
+    def has_future(self, future: Future[Any]) -> bool:
+        return future in self._items
 
     def add_task(self, task: asyncio.Task[Any], name: str, *, tracked: bool) -> None:
         """Record a child asyncio task; if `tracked`, it is the application's, and `cancel_tasks` cancels it."""
@@ -167,6 +171,7 @@ class Tracker:
         """
         with self._lock:
             self._prune()
+            self._find_direct_tasks()
             for each in self._items.copy().values():
                 each.in_flight = True
             if and_new_work is not None:
@@ -197,6 +202,7 @@ class Tracker:
 
     def running_tasks(self) -> str:
         """Return the names of the application's unfinished asyncio tasks."""
+        self._find_direct_tasks()
         return _list_names(
             item for key, item in self._items.copy().items() if key in self.children and item.is_running()
         )
@@ -231,6 +237,8 @@ class Tracker:
             self.helpers = ""
             if self._items:
                 self._prune()
+            self._find_direct_tasks()  # afterwards, because a task that has just finished may have started one
+            if self._items:
                 self._is_waiting = True
                 awaited = Role.LIBRARY if self.killed else awaited  # it is no success after all
                 running = self._items.copy().values()
@@ -246,6 +254,17 @@ class Tracker:
     def running_work(self, awaited: Role = Role.LIBRARY) -> str:
         """Return the names of the work of this role or a higher one that was running at the last check."""
         return _list_names(each for each in self._items.copy().values() if each.role() >= awaited)
+
+    def _find_direct_tasks(self) -> None:
+        """Track the application's coroutines that it passed to `asyncio.Task`, whose constructor cannot be wrapped."""
+        for task in asyncio.all_tasks(self.loop) if self.loop is not None else ():
+            if task.get_context().get(CURRENT_TRACKER) is not self or task in self.children:
+                continue
+            frame = getattr(task.get_coro(), "cr_frame", None)
+            if frame and is_application_code(str(frame.f_globals.get("__name__")), frame.f_code, self.package):
+                self.children[task] = True  # without a callback, which only the loop's thread may add
+                name, role = f"asyncio task {frame.f_code.co_qualname}", partial(Role, Role.POSSIBLE_HELPER)
+                self._add(task, _Item(name, partial(_is_pending, task), partial(_has_failed, task), role))
 
     def _processes(self) -> dict[TrackedProcess, _Item]:
         from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
@@ -291,6 +310,10 @@ def _list_names(items: Iterable[_Item]) -> str:
 def _is_kill(status: int | None) -> bool:
     """Return whether a process died of a signal. SIGPIPE only means that the task has stopped reading its output."""
     return status is not None and status < 0 and status != -_SIGPIPE
+
+
+def _is_pending(future: Future[Any] | asyncio.Future[Any]) -> bool:
+    return not future.done()
 
 
 def _has_failed(future: Future[Any] | asyncio.Future[Any]) -> bool:
