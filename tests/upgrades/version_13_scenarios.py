@@ -4,10 +4,10 @@ Release 0.12.0 runs them too, so they use only what it had.
 """
 
 from fencepost.runner.schedule_spec import Missed
-from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from tests.support.checkpoint import owned_checkpoint, spec, webhook_checkpoint
 from tests.support.jobs import submit
-from tests.upgrades.scenario_steps import launch, switch
+from tests.upgrades.scenario_steps import launch, pending_run, switch
 
 
 def unsent_webhook_job_is_submitted_again():
@@ -43,7 +43,15 @@ def outstanding_skip_meets_max_runs():
     driver.materialise(2_000, missed=(Missed(1_000, 1_000, 1, "missed_window"),))
 
 
+def task_returns_before_its_thread_ends():
+    driver, run_id = pending_run("task")
+    launch(driver, run_id)
+    driver.report(Accept, run_id, execution_id="process 1", started_ms=driver.now_ms)
+    driver.report(Accept, run_id, execution_id="leftover work", started_ms=0, evidence="the function returned")
+
+
 SCENARIOS = {
+    task_returns_before_its_thread_ends: [()],
     outstanding_skip_meets_max_runs: [()],
     cancelled_job_is_submitted_again: [()],
     pause_is_given_an_end: [()],

@@ -11,6 +11,8 @@ therefore survives whatever then happens to the worker or the owner.
 FIX: Final = "start shared helpers in fencepost.lifespan or fencepost.detached(), and wait for other work in the task"
 HELPERS: Final = "left as a helper: "
 """Begins a note in the evidence of a success. Names follow it. `status` finds such attempts by this text."""
+RETURNED: Final = "the function returned"
+"""Begins the evidence of a success, and no other. The state machine reads it, so it must never change."""
 _MAX_PART: Final = 400
 
 

@@ -223,6 +223,8 @@ class Feature(Enum):
     FORMER_TRIGGERS = 12
     """A schedule's zone history keeps each former trigger while it has room, instead of only the last of each zone."""
 
+    EARLY_RESULTS = 13
+    """Unless it is idempotent, a task that has returned has the result `succeeded` while its other work still runs."""
     PIPEFAIL = 13
     """A command can run its shell line with `pipefail`."""
     COUNTED_SKIPS = 13

@@ -28,12 +28,14 @@ from fencepost.worker.protocol import (
     INTERRUPTED,
     PERMANENT,
     POSSIBLY_COMPLETE,
+    Accept,
     ConfirmStopped,
     Finish,
     Interruption,
     Quiet,
     Report,
 )
+from fencepost.worker.protocol.leftover_work import LEFTOVER_WORK, RETURNED
 
 FAILED: Final = "failed"
 HAS_SUCCEEDED: Final = "has_succeeded"
@@ -145,6 +147,9 @@ def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
     if not isinstance(report, Report):
         return attempt
     result = result_in(report)
+    # A success would withdraw the retry that completes idempotent work after a crash.
+    if _has_returned(report) and not attempt.idempotent and Feature.EARLY_RESULTS.is_in(version):
+        result = SUCCEEDED
     if result is None:
         return attempt
     if not Feature.REPORTED_RESULTS.is_in(version):
@@ -159,6 +164,11 @@ def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
     if reported_result(attempt) == SUCCEEDED:
         result = SUCCEEDED  # no later report can undo completed work
     return replace(attempt, result=result)
+
+
+def _has_returned(report: Report) -> bool:
+    """Return whether a task's function has succeeded, and its attempt waits only for the work that it started."""
+    return isinstance(report, Accept) and report.execution_id == LEFTOVER_WORK and report.evidence.startswith(RETURNED)
 
 
 def _result_in_older_row(attempt: Attempt) -> str | None:

@@ -563,7 +563,7 @@ class Call:
 
     def _describe_wait(self, result: Result) -> str:
         evidence = result.evidence if result.called else f"was not called ({result.evidence})"
-        if result.succeeded and not evidence.startswith(("returned", "called")):  # it has only notes, if anything
+        if result.succeeded and not evidence.startswith("returned"):  # see `leftover_work.RETURNED`
             evidence = f"returned ({evidence})" if evidence else "returned"
         return leftover_work.describe_wait(evidence, one_line(self._tracker.running_work(self._awaited(result))))
 
