@@ -1,9 +1,10 @@
 """Finds definitions of tasks that do not do what they appear to."""
 
+import gc
 import sys
 from contextlib import suppress
 from inspect import getattr_static
-from types import CodeType, FunctionType
+from types import CellType, CodeType, FunctionType, MethodType
 from typing import Final
 
 from fencepost.worker.task import Function, registered
@@ -99,16 +100,24 @@ def _wrappers(outer: object, function: Function, seen: dict[int, object]) -> lis
     if outer is function or id(outer) in seen or len(seen) > _MAX_VISITED:
         return []
     seen[id(outer)] = outer
-    inner = [getattr(outer, "__wrapped__", None)]
-    if inner[0] is None and type(outer) is FunctionType:
-        cells = (each.cell_contents for each in outer.__closure__ or ())
-        inner = [each for each in cells if each is function or type(each) is FunctionType]
-    for each in inner:
-        if each == function:
+    for each in _held_callables(outer):
+        if each is function or (type(each) is MethodType and each == function):
             return [outer]
-        if each is not None and (below := _wrappers(each, function, seen)):
+        if below := _wrappers(each, function, seen):
             return [outer, *below]
     return []
+
+
+def _held_callables(wrapper: object) -> list[object]:
+    """Return the callables in a wrapper's closure, defaults, attributes or arguments, other than classes."""
+    if _is_celery_task(wrapper):
+        return [getattr(wrapper, "__wrapped__", None)]
+    if type(wrapper) is FunctionType:  # its other referents include its globals
+        held = gc.get_referents(wrapper.__closure__, wrapper.__defaults__, wrapper.__kwdefaults__, vars(wrapper))
+    else:
+        held = gc.get_referents(wrapper)
+    held += gc.get_referents(*(each for each in held if type(each) in {CellType, dict, list, tuple}))
+    return [each for each in held if callable(each) and not issubclass(type(each), type)]
 
 
 def _is_celery_task(wrapper: object) -> bool:

@@ -90,6 +90,12 @@ def test_a_task_that_is_wrapped_later_still_runs(client, load):
     [
         (f"@bare\n{TASK}", True),
         (f"@bare\n@atomic()\n{TASK}", True),
+        (f"class Holder:\n def __init__(s, f): s.f = f\n def __call__(s): s.f()\n@Holder\n{TASK}", True),
+        (f"import functools\n@lambda f: functools.partial(print, f)\n{TASK}", True),
+        (f"import functools\n@lambda f: functools.partial(print, end=f)\n{TASK}", True),
+        (f"import functools\n@functools.cache\n{TASK}", True),
+        (f"@lambda f: lambda g=f: g()\n{TASK}", True),
+        (f"@unchanged\n{TASK}\ndef book():\n pass\nfirst = book", False),
         (f"{TASK}\n@atomic()", False),
         (f"@unchanged\n{TASK}", False),
     ],
