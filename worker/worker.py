@@ -34,7 +34,7 @@ from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
-from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.left_out import BlockedLoop, LeftOut
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -389,9 +389,9 @@ class Worker:
         """When contact is lost, ask `find_cause` for a problem of this process to log as the cause."""
         self._poller.find_local_problem = find_cause
 
-    def withhold_tasks(self, names: Collection[str]) -> None:
-        """Stop asking for runs of these tasks, and ask again for all others."""
-        self._poller.withhold_tasks(names)
+    def withhold_tasks(self, loop: BlockedLoop | None) -> None:
+        """Stop asking for runs of a blocked loop's tasks, and ask again for all others."""
+        self._poller.withhold_tasks(loop)
 
     def has_disk_space(self) -> bool:
         """Return whether the engine has enough free disk space for more work."""

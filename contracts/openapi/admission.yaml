@@ -703,6 +703,24 @@ components:
           description: 'execution authority: the pool the worker''s credential must be bound to.'
           type: string
           maxLength: 64
+    BlockedLoop:
+      description: Why a worker takes no `async def` tasks for now. For messages only.
+      type: object
+      required:
+      - blocker
+      - tasks
+      properties:
+        blocker:
+          description: the task that blocks their event loop; "" if other code does.
+          type: string
+          maxLength: 64
+        tasks:
+          description: the tasks that wait for that loop.
+          type: array
+          items:
+            type: string
+            maxLength: 64
+          maxItems: 1000
     CannotTell:
       description: The outcome cannot be observed any more (or the ledger has no row).
       type: object
@@ -2056,6 +2074,9 @@ components:
         declared:
           description: present if its code declares schedules, and only if `since` is 0.
           $ref: '#/components/schemas/Declarations'
+        blocked_loop:
+          description: present while it omits its `async def` tasks from `tasks`.
+          $ref: '#/components/schemas/BlockedLoop'
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'

@@ -8,7 +8,7 @@ from typing import Final
 from fencepost.worker.protocol import Held
 from fencepost.worker.protocol.declarations import NO_DECLARATIONS, Declarations
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
-from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.left_out import BlockedLoop, LeftOut
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, SlotGroup, Taken
 from fencepost.worker.protocol.task_form import TaskForm
@@ -46,7 +46,7 @@ class Contact:
         omitted_pools: pools that its credential names but that restriction excludes.
         users: the users that it allows; None if it does not list them.
         code_version: as in its poll, or else its incarnation.
-        host, pod: as in its poll.
+        host, pod, blocked_loop: as in its poll.
         left_out: as in its poll; None on Linux.
         declared: as in the latest poll of its process that had any.
         adopting: the attempts that its poll asks to adopt; None if it cannot adopt any.
@@ -85,6 +85,7 @@ class Contact:
     host: str | None = None
     pod: WorkerPod | None = None
     left_out: LeftOut | None = None
+    blocked_loop: BlockedLoop | None = None
     declared: Declarations = NO_DECLARATIONS
     resources: Resources | None = None
     adopting: frozenset[AttemptKey] | None = None

@@ -213,6 +213,11 @@ def _explain_missing_task(problem: TargetProblem, serving: Sequence[Contact]) ->
     if stopped := [each for each in serving if problem.subject in each.tasks]:
         message = f"the workers that have the task {problem.subject} accept no work: {_names(stopped)}"
         return replace(problem, message=message)
+    for each in serving:
+        if (loop := each.blocked_loop) is not None and problem.subject in loop.tasks:
+            blocker = f"the task {printable(loop.blocker)}" if loop.blocker else "other code"
+            message = f"{blocker} blocks the event loop of worker {each.worker}, which the task {problem.subject} needs"
+            return replace(problem, message=message)
     return replace(problem, message=_platform_reason(serving, task=problem.subject) or problem.message)
 
 

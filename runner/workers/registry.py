@@ -227,6 +227,7 @@ class WorkerRegistry:
             host=poll.host,
             pod=poll.pod or None,
             left_out=poll.left_out or None,
+            blocked_loop=poll.blocked_loop or None,
             declared=poll.declared or (NO_DECLARATIONS if same is None else same.declared),
             resources=poll.resources,
             adopting=_adopting(poll),

@@ -38,7 +38,7 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS, Kind
-from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.left_out import BlockedLoop, LeftOut
 from fencepost.worker.protocol.offers import MAX_OFFERS
 from fencepost.worker.protocol.slots import MAX_SLOTS, Occupancy, SlotGroup
 from fencepost.worker.protocol.targets import PIPEFAIL_EXTENSION, supported_extensions
@@ -168,6 +168,7 @@ class Poller:
         # Always listed explicitly, because a newer owner may know more kinds.
         self._serves: list[str] = sorted(DEFAULT_KINDS if serves is None else serves)
         self._all_tasks, self._tasks, self._code_version = tasks, list(tasks), code_version
+        self._blocked_loop: BlockedLoop | None = None
         self._users = (
             sorted(each for each in users if len(each) <= _MAX_USER_CHARS) if len(users) <= MAX_ITEMS else None
         )
@@ -279,9 +280,10 @@ class Poller:
         """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
         self._interrupt_poll()
 
-    def withhold_tasks(self, names: Collection[str]) -> None:
-        """Leave exactly these tasks out of its polls, starting with the current one."""
-        self._tasks = [each for each in self._all_tasks if each.name not in names]
+    def withhold_tasks(self, loop: BlockedLoop | None) -> None:
+        """Leave exactly the tasks of a blocked loop out of its polls, starting with the current one."""
+        self._blocked_loop = loop
+        self._tasks = [each for each in self._all_tasks if loop is None or each.name not in loop.tasks]
         self._interrupt_poll()
 
     def on_slots_lent(self) -> None:
@@ -429,6 +431,7 @@ class Poller:
             host=self._host,
             sightings=sightings,
             left_out=self._left_out or UNSET,
+            blocked_loop=self._blocked_loop or UNSET,
             pod=self._pod or UNSET,
             declared=self._declared if self._declared and since == 0 else UNSET,
         )

@@ -20,7 +20,7 @@ from fencepost.worker.protocol.claims import Id as Id
 from fencepost.worker.protocol.declarations import Declarations
 from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
-from fencepost.worker.protocol.left_out import LeftOut
+from fencepost.worker.protocol.left_out import BlockedLoop, LeftOut
 from fencepost.worker.protocol.offers import MAX_OFFERS, OfferRequest, Offers
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
@@ -124,6 +124,7 @@ class Poll(Struct, frozen=True):
         host: the name or instance ID of its host; None if it is too old to report one.
         sightings: other workers' pods and remote jobs that it has found; None if it cannot adopt any.
         left_out: present if it runs outside Linux.
+        blocked_loop: present while it omits its `async def` tasks from `tasks`.
         pod: present if it runs in Kubernetes.
         declared: present if its code declares schedules, and only if `since` is 0.
     """
@@ -157,6 +158,7 @@ class Poll(Struct, frozen=True):
     left_out: LeftOut | UnsetType = UNSET
     pod: WorkerPod | UnsetType = UNSET
     declared: Declarations | UnsetType = UNSET
+    blocked_loop: BlockedLoop | UnsetType = UNSET
 
 
 class Stop(Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""What a worker reports if its operating system cannot run everything."""
+"""What a worker reports if it does not offer everything that it has imported."""
 
 from typing import Annotated, Final
 
@@ -18,3 +18,15 @@ class LeftOut(Struct, frozen=True):
 
     system: _Name
     tasks: Annotated[tuple[_Name, ...], Meta(max_length=MAX_TASKS)] = ()
+
+
+class BlockedLoop(Struct, frozen=True):
+    """Why a worker takes no `async def` tasks for now. For messages only.
+
+    Attributes:
+        blocker: the task that blocks their event loop; "" if other code does.
+        tasks: the tasks that wait for that loop.
+    """
+
+    blocker: _Name
+    tasks: Annotated[tuple[_Name, ...], Meta(max_length=MAX_TASKS)]

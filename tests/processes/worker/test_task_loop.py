@@ -126,6 +126,7 @@ def test_other_tasks_start_and_report_while_one_blocks_the_loop(app, submit):
     wait_for_effect(app, "blocking")
     waiting = [submit("quick") for _ in range(4)]  # enough for every slot
     assert [submit(task).wait(HANG_S).state for task in ("plain", "isolated")] == ["Succeeded"] * 2
+    wait_for("the blocker's name", lambda: "task block " in (waiting[-1].status().cannot_start or ""))
     app.write({"release": ""})
     assert {each.wait(HANG_S).state for each in (blocker, *waiting)} == {"Succeeded"}
     assert app.lines("effects") == ["usr1", "blocking", "plain", "isolated", "left", "unblocked", *["quick"] * 4]

@@ -4,7 +4,7 @@ import asyncio
 import contextvars
 import os
 import threading
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
@@ -47,6 +47,7 @@ from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, leftover_work
+from fencepost.worker.protocol.left_out import MAX_TASKS, BlockedLoop
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     Run,
@@ -85,7 +86,7 @@ class TaskEngine:
         oom_kills: shows the next worker whether this one, and so its calls, ran out of memory.
         process_lock: while it is held, a successor can confirm the exit of this process for the calls that it makes.
         task_loop: runs `async def` tasks. It is the worker's own loop, or that of the main thread.
-        withhold_tasks: receives the names of the tasks that cannot start, because another task blocks their loop.
+        withhold_tasks: receives the tasks that cannot start because another blocks their loop, and then None.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class TaskEngine:
         self.calls = RunningCalls[Call](clock)
         self._loop = asyncio.get_running_loop()
         self.task_loop = task_loop or self._loop
-        self.withhold_tasks: Callable[[Collection[str]], None] = lambda _names: None
+        self.withhold_tasks: Callable[[BlockedLoop | None], None] = lambda _loop: None
         self._is_blocked = False
         self._watchdog = LoopWatchdog(self.task_loop, self.calls, self._report_stall)
         for name in tasks:
@@ -168,12 +169,16 @@ class TaskEngine:
         """Keep calls that would only wait for a blocked loop out of the slots, which other tasks can use."""
         if self._is_blocked != (stall is not None):
             self._is_blocked = stall is not None
-            isolated = isolated_modules()
-            on_loop = {name for name, task in self._tasks.items() if task.is_async and name not in isolated}
-            self.withhold_tasks(on_loop if self._is_blocked else ())
+            self.withhold_tasks(None if stall is None else self._describe_blocked_loop(stall))
         if stall is not None:
             for call in self.calls.copy():
                 call.allow_for(stall)
+
+    def _describe_blocked_loop(self, stall: Stall) -> BlockedLoop:
+        isolated = isolated_modules()
+        on_loop = [name for name, task in self._tasks.items() if task.is_async and name not in isolated]
+        blocker = next((call.task for call in self.calls.copy() if call.owns(stall.culprit)), "")
+        return BlockedLoop(blocker, tuple(on_loop[:MAX_TASKS]))
 
     def reattach(self, _ref: WorkRef) -> None:
         """Return None: an in-process task dies with its worker."""
@@ -264,7 +269,7 @@ class Call:
         """
         self.key = run.id, run.attempt
         self.label = f"task {run.task}, run {run.id}, attempt {run.attempt}"
-        self.pool = pool
+        self.task, self.pool = run.task, pool
         self.is_stuck = False
         self.result: Result | None = None
         self._waiting_since_s = float("inf")
@@ -377,7 +382,7 @@ class Call:
         if self._withdraw() or self._cause is None:
             return
         cancel_blocking(self._run, self._tracker)  # the loop cannot deliver the request, but the code may check for it
-        if not (self._owns(stall.culprit) or self.is_stuck):
+        if not (self.owns(stall.culprit) or self.is_stuck):
             self._restart_stop_deadline(self._cause)
 
     def _time_out(self) -> None:
@@ -418,12 +423,12 @@ class Call:
         if self._tracker.exits is not None:
             self._tracker.exits.forget_old_exits()
 
-    def _owns(self, task: asyncio.Task[object] | None) -> bool:
+    def owns(self, task: asyncio.Task[object] | None) -> bool:
         return task is not None and (task is self._body or task in self._tracker.children)
 
     def report_if_blocking(self, stall: Stall) -> None:
         """If this call is the culprit, warn and keep the location for its outcome. Runs in the watchdog thread."""
-        if self._owns(stall.culprit) and not self._is_debugged:
+        if self.owns(stall.culprit) and not self._is_debugged:
             self._blocked_at = location = stall.location
             fix = 'make it a plain def, use asyncio.to_thread, or set isolation="process"'
             _log.warning("task_blocks_event_loop", task=self._run.task, run_id=self._run.id, location=location, fix=fix)
