@@ -159,8 +159,8 @@ _NO_COMMAND: Final = {
         "Its work reported success, so it may have run: check its effects.",
     ),
     "processes_killed": Code(
-        "The work reported success before its background processes had finished, and they were killed.",
-        "It did not wait for its background processes, which were killed, so their work may be incomplete.",
+        "The work reported success before its background work had finished, and that work was stopped.",
+        "It did not wait for its background work, which was stopped, and may be incomplete.",
     ),
     "last_seen_running": Code(
         "The work was last seen running, so a rerun needs an override.",

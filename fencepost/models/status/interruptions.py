@@ -12,7 +12,7 @@ _CAUSES: Final[dict[str | None, str]] = {
     "shutdown": "was interrupted by a shutdown of its worker, host or pod",
     "kill": "was killed by a signal",
     "hook": "was interrupted by an error in a hook, after its task had returned",
-    "background": "was interrupted, because it did not wait for its background processes",
+    "background": "was interrupted, because it did not wait for its background work",
     LOST: "stopped without a result from its worker",
 }
 

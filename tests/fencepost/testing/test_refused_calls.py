@@ -39,6 +39,10 @@ class Payment(msgspec.Struct, rename="camel"):
     net_price: Decimal
 
 
+class Loose(pydantic.BaseModel):
+    m: dict
+
+
 class Pair(NamedTuple):
     left: int
     right: int
@@ -113,6 +117,8 @@ def test_the_advised_annotation_restores_the_value(value, loose, exact, advice):
     ("annotation", "value", "named"),
     [
         (Line, Line(PRICE, {7: 5}), "field extra"),
+        (Loose, Loose(m={"net": PRICE}), "m: dict[str, Decimal]"),
+        (dict, {4711: 2}, "key"),
         (Private, Private(DAY), "field _day"),
         (Invoice, approved(), "private"),
         (Any, ZoneInfo("UTC"), "pass a str, and convert it"),
@@ -129,6 +135,14 @@ def test_the_advised_annotation_restores_the_value(value, loose, exact, advice):
 )
 def test_a_value_that_would_change_or_be_rejected_is_refused(annotation, value, named):
     assert named in refusal(annotation, value)
+
+
+@pytest.mark.parametrize("annotation", [Any, list])
+@pytest.mark.parametrize("value", ["\ud800", float("inf"), float("nan")], ids=ascii)
+def test_a_value_that_json_lacks_is_refused_with_its_argument(annotation, value):
+    work, _ = define(annotation)
+    with pytest.raises(ValueError, match="argument 'order' of task"):
+        fencepost.call(work, [value])
 
 
 def test_equal_values_of_other_classes_are_accepted():

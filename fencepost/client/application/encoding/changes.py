@@ -32,11 +32,18 @@ _DECLARABLE: Final[tuple[type, ...]] = (
 
 
 class Change(NamedTuple):
-    """A part of an argument that would not arrive equal, with the name of the innermost field that holds it."""
+    """A part of an argument that would not arrive equal.
+
+    Attributes:
+        field, field_value: the name and whole value of the innermost field that holds it.
+        is_key: it is a dictionary's key.
+    """
 
     sent: object
     received: object
     field: str = ""
+    field_value: object = None
+    is_key: bool = False
 
 
 def is_plain_json(value: object) -> bool:
@@ -112,9 +119,9 @@ def _change_in_object(sent: Any, received: Any, *, is_input: bool) -> Change | N
             continue
         else:
             other = next((other for other in arrived if other not in members), None)
-            change = Change(key, other) if is_dictionary else Change(each, each)
+            change = Change(key, other, is_key=True) if is_dictionary else Change(each, each)
         if change is not None:
-            return change if change.field or is_dictionary else change._replace(field=key)
+            return change if change.field or is_dictionary else change._replace(field=key, field_value=each)
     return None if is_input or len(members) == len(arrived) else Change(sent, received)
 
 
@@ -148,15 +155,18 @@ def describe_change(parameter: str, value: object, change: Change) -> str:
     before, after = _class_of(change.sent).__name__, _class_of(change.received).__name__
     if before == after or change.field.startswith("_"):
         return describe_altered(f"its field {change.field}" if change.field else f"a value of type {before}")
-    effect = f"{before} would become {after}" + (f" in its field {change.field}" if change.field else "")
+    effect = f"a key of type {before}" if change.is_key else before
+    effect += f" would become {after}" + (f" in its field {change.field}" if change.field else "")
     if type(change.received) not in _JSON_TYPES:
         return f"{effect}; pass the type that the task declares, or submit JSON under `args`"
     if _annotation(change.sent) is None and not isinstance(change.sent, set | frozenset):
         return f"{effect}; pass a {after}, and convert it in the task"
-    if not change.field and (annotation := _annotation(value)):
-        return f"{effect}; annotate it as `{parameter}: {annotation}`, or pass a {after}"
-    holder = "that field" if change.field else f"{parameter} with a TypedDict or dataclass, and that part"
-    return f"{effect}; annotate {holder} with `{before}`, or pass a {after}"
+    holder, held = (change.field, change.field_value) if change.field else (parameter, value)
+    if annotation := _annotation(held):
+        return f"{effect}; annotate it as `{holder}: {annotation}`, or pass a {after}"
+    return (
+        f"{effect}; annotate {holder} with a TypedDict or dataclass, and that part with `{before}`, or pass a {after}"
+    )
 
 
 def _class_of(value: object) -> type:

@@ -65,13 +65,21 @@ def encode_arguments(task: str, args: Mapping[str, object], *, is_input: bool = 
 
     Raises:
         TypeError: the imported task would reject an argument, or receive it changed.
-        ValueError: an argument contains itself.
+        ValueError: an argument contains itself, or a number or text that JSON lacks.
         ImportError: the encoding depends on a type that needs a lazy import, which fails.
     """
-    try:
-        return {name: _encode_argument(task, name, value, is_input=is_input) for name, value in args.items()}
-    except RecursionError:
-        raise ValueError("a value contains itself or is nested too deeply") from None
+    encoded = {}
+    for name, value in args.items():
+        refusal = f"argument {name!r} of task {task} cannot be sent"
+        try:
+            encoded[name] = _encode_argument(task, name, value, is_input=is_input)
+        except RecursionError:
+            raise ValueError(f"{refusal}: a value contains itself or is nested too deeply") from None
+        except UnicodeEncodeError:
+            raise ValueError(f"{refusal}: its text has a lone surrogate, which UTF-8 lacks; pass bytes") from None
+        except ValueError as fault:
+            raise ValueError(f"{refusal}: {fault}") from None
+    return encoded
 
 
 def base64_arguments(args: object) -> list[str]:
@@ -193,13 +201,18 @@ def _flatten_by_class(value: object, defaults: _Defaults, also: _Fields, *, text
 def _flatten_instance(value: object, decoder: Decoder, defaults: _Defaults, also: _Fields) -> object:
     """Return the first dump from which pydantic rebuilds an instance; raise TypeError if there is none."""
     levels = [each for each in _Defaults if each.value >= defaults.value]
+    change = None
     # Python mode keeps sets and decimals, which can then be sorted and compared.
     for level, by_alias, mode in product(levels, (True, False), ("python", "json")):
         with suppress(TypeError, ValueError):
             flat = _flatten_marked(value, partial(_flatten_dump, decoder, mode=mode, by_alias=by_alias), level, also)
             forms = [flat, without_unset(flat)] if also and level is not _Defaults.ALL else [flat]
-            if all(_find_problem(value, each, decoder) is None for each in forms):
+            problems = [problem for each in forms if (problem := _find_problem(value, each, decoder)) is not None]
+            if not problems:
                 return flat
+            change = change or next((each for each in problems if isinstance(each, Change) and each.field), None)
+    if change is not None:
+        raise TypeError(f"{type(value).__name__} would not arrive unchanged: {describe_change('', value, change)}")
     raise would_change(type(value).__name__)
 
 

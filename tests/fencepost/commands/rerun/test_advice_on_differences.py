@@ -24,7 +24,7 @@ async def killed_upload(**settings):
 async def test_status_names_killed_processes_and_offers_the_corrected_script():
     site, _ = await killed_upload()
     before = (await site.cli("status")).out
-    assert "did not wait for its background processes, which were killed" in before
+    assert "did not wait for its background work, which was stopped" in before
     assert "--current" not in before
     await site.apply(upload("upload & wait"))
     assert "--current runs the new definition" in (await site.cli("status")).out
