@@ -71,10 +71,18 @@ def _dotted_key_lines(prefix: str, members: Mapping[str, Any]) -> Iterator[str]:
         match value:
             case msgspec.Struct():
                 yield from _dotted_key_lines(f"{path}.", _file_fields(value))
+            case dict() if path == "call.args" and _has_null(value):  # TOML has no such value
+                yield f"{path} = {toml_string(msgspec.json.encode(value).decode())}"
             case dict() if value:
                 yield from _dotted_key_lines(f"{path}.", value)
             case _:
                 yield f"{path} = {_format_value(value)}"
+
+
+def _has_null(value: object) -> bool:
+    if isinstance(value, dict | list):
+        return any(map(_has_null, value.values() if isinstance(value, dict) else value))
+    return value is None
 
 
 def _format_value(value: object) -> str:

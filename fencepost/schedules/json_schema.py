@@ -46,6 +46,7 @@ def schedule_file_schema() -> Schema:
     tables["ScheduleBody"]["properties"]["timezone"]["examples"] = sorted(zones.names())
     tables["CommandTarget"]["description"] = "A command to run on a worker's host."
     tables["CommandTarget"]["properties"]["shell"] = {"type": "string", "description": "command line for `sh -c`."}
+    tables["TaskTarget"]["properties"]["args"]["type"] = ["object", "string"]
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "Fencepost schedule file",

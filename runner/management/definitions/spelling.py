@@ -25,7 +25,7 @@ from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.worker.protocol.pipelines import branches_on_pipeline, has_pipeline
-from fencepost.worker.protocol.targets import CommandTarget
+from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
 STRING_MAPS: Final = frozenset({"env", "headers"})
 _CHOOSE_PIPEFAIL: Final = (
@@ -65,6 +65,8 @@ class Normalizer:
         """
         if struct is CommandTarget:
             value = _expand_shell(value, keys)
+        if struct is TaskTarget and isinstance(value, dict) and isinstance(value.get("args"), str):
+            value = value | {"args": _parse_json_arguments(value["args"], (*keys, "args"))}
         if not isinstance(value, dict):
             return value
         fields, result = _nested_structs(struct), dict[str, Any]()
@@ -114,6 +116,14 @@ class Normalizer:
         if value is None or isinstance(value, list):
             raise InvalidDefinition(keys, 'expected a string, a number or { secret = "NAME" }')
         return value if isinstance(value, str | dict) else self.literal(keys)
+
+
+def _parse_json_arguments(text: str, keys: Keys) -> dict[str, object]:
+    """Read a task's arguments from JSON text, which unlike TOML can hold null."""
+    try:
+        return msgspec.json.decode(text, type=dict[str, object])
+    except (ValueError, RecursionError) as error:
+        raise InvalidDefinition(keys, """expected a table, or a JSON object as text: '{"user": null}'""") from error
 
 
 def _check_param_spelling(param: object, keys: Keys) -> None:
