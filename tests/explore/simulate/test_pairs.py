@@ -118,7 +118,7 @@ TAKES_EFFECT_AFTER = {
     **dict.fromkeys(("resolve as printed", "run as printed"), ("cancelling", "toggle required", "trigger")),
     **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
 }
-CHANGES_NOTHING = {"submit again", "reuse a name"}
+CHANGES_NOTHING = {"change the namespace", "submit again", "reuse a name"}
 
 VERSION_4_COPIES = {
     ("unknown after a crash", "rename"): "rule 2: launched despite an Unknown hold",
