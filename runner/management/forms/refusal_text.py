@@ -220,6 +220,10 @@ _ADVICE: Final = {
     "partly_done": Advice(
         "its work was reported as partly done", "do the rest by hand and resolve it, or repeat it with --succeeded"
     ),
+    "repeats_manual_run": Advice(
+        "another run has done or is doing its work, or that of a dependant",
+        "`fencepost show` names that run; resolve what is done, or repeat it with --succeeded",
+    ),
     "resolved_done": Advice(
         "its work is resolved as done", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
     ),

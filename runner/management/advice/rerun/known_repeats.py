@@ -1,14 +1,16 @@
 """Finds past work that a rerun or backfill is known to repeat, so that only `succeeded` runs it.
 
 It is known to repeat work that a person has reported as partly done, and work that a manual run with the same period
-and parameters has done or is doing. That includes the work of each dependant that its success would start. Under `once`
-no manual run counts, because the permit decides between the two runs.
+and parameters has done or is doing. That includes the work of each dependant that its success would start. Likewise, a
+manual run's work may have been done by its period's occurrence. Under `once` neither counts, because the permit decides
+between the two runs.
 
 The owner refuses such a request before it proposes it, because periods need the calendar.
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Sequence
 from datetime import UTC
 from typing import Final, NamedTuple
 
@@ -19,7 +21,8 @@ from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.schedules import REPEATS_MANUAL_RUN
 from fencepost.runner.calendar.periods import Unit, period_of, unit_of
 from fencepost.runner.checkpoint.apply.rerun.backfill import occurrence_run_id
-from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.apply.rerun.follow_edit import trigger_values
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.dependency import Upstream
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
@@ -28,12 +31,13 @@ from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.rerun.manual_params import has_default_params, have_other_params
+from fencepost.runner.management.advice.rerun.manual_params import default_params, has_default_params, have_other_params
 from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
 from fencepost.runner.management.advice.rerun.repeat_evidence import has_harmful_effects, is_harmful_to_repeat
 from fencepost.runner.management.advice.rerun.rerun_dependants import follow_success
 from fencepost.runner.management.forms.advice import Advice
 
+REPEAT_CODES: Final = frozenset({PARTLY_DONE, REPEATS_MANUAL_RUN})
 _OVERRIDE: Final = "--succeeded (succeeded=True in Python)"
 
 
@@ -42,44 +46,42 @@ class Repeat(NamedTuple):
 
     Attributes:
         selector: the arguments with which `resolve` closes the work that would be repeated.
-        manual: the run that has done that work or is doing it; None if the work is partly done.
+        other: the run that has done that work or is doing it; None if the work is partly done.
         is_of_dependant: resolving it lets the requested work run.
     """
 
     selector: str
-    manual: Run | None = None
+    other: Run | None = None
     is_of_dependant: bool = False
 
     @property
     def code(self) -> str:
-        return PARTLY_DONE if self.manual is None else REPEATS_MANUAL_RUN
+        return PARTLY_DONE if self.other is None else REPEATS_MANUAL_RUN
 
     @property
     def kind(self) -> str:
         """The value of `repeats` in a run's details."""
-        return PARTLY_DONE if self.manual is None else "dependant" if self.is_of_dependant else "manual_run"
+        return PARTLY_DONE if self.other is None else "dependant" if self.is_of_dependant else "manual_run"
 
     @property
     def note(self) -> str:
-        """What a list of outstanding work says in place of a command. Its caution names the manual run."""
-        if self.manual is None:
+        """What a list of outstanding work says in place of a command. Its caution names the other run."""
+        if self.other is None:
             return "Do the rest by hand, and then resolve it."
         if self.is_of_dependant:
             return f"If the dependant's manual run has done its work, first run `{format_resolve(self.selector)}`."
-        return (
-            "If the manual run did other work, `fencepost docs jobs/run-work-again#overrides` explains how to run this."
-        )
+        return "If that run did other work, `fencepost docs jobs/run-work-again#overrides` explains how to run this."
 
     @property
     def advice(self) -> Advice:
         command = format_resolve(self.selector)
-        if (manual := self.manual) is None:
+        if (other := self.other) is None:
             fix = f"do the rest by hand, and run {{}}; to repeat that part, add {_OVERRIDE}"
             return Advice("the work was reported as partly done", fix, command)
-        result = "has succeeded in" if manual.state in TERMINAL else f"is {manual.state.value} for"
-        subject = f"manual run {manual.run_id}"
+        result = "has succeeded in" if other.state in TERMINAL else f"is {other.state.value} for"
+        subject = f"{'manual' if other.scheduled_for_ms is None else 'scheduled'} run {other.run_id}"
         if self.is_of_dependant:
-            subject += f" of the dependant {manual.namespace}/{manual.schedule}"
+            subject += f" of the dependant {other.namespace}/{other.schedule}"
         return Advice(
             f"{subject} {result} the same period, so this would probably repeat its work",
             f"once it has done that work, {'first ' * self.is_of_dependant}run {{}}; for other work, add {_OVERRIDE}",
@@ -96,8 +98,8 @@ def find_repeat_of_run(commit: Commit, run: Run) -> Repeat | None:
         return Repeat(run.run_id)
     if run.is_job or run.is_notification:
         return None
-    if is_harmful_to_repeat(commit, run) and (manual := _find_making_up_run(db, schedule, run)):
-        return Repeat(run.run_id, manual)
+    if is_harmful_to_repeat(commit, run) and (other := _find_making_up_run(db, schedule, run)):
+        return Repeat(run.run_id, other)
     at_ms = run.scheduled_for_ms
     return None if at_ms is None else _find_in_dependants(commit, schedule, [at_ms]).get(at_ms)
 
@@ -114,6 +116,23 @@ def find_repeats_of_occurrences(commit: Commit, schedule: Schedule, times_ms: Se
     return repeats
 
 
+def find_repeats_among(commit: Commit, runs: Sequence[Run]) -> Iterator[str]:
+    """Yield the IDs of the manual runs that would repeat another of these, if all were rerun at once."""
+    db = commit.cache.db
+    triggered = {run.schedule_id for run in runs if run.trigger_id is not None and is_harmful_to_repeat(commit, run)}
+    kept = defaultdict[Hashable, list[ManualPeriod]](list)
+    for run in sorted(runs, key=lambda each: (each.scheduled_for_ms is None, each.run_id)):
+        schedule = commit.cache.schedule_of(run)
+        if run.schedule_id not in triggered or schedule.spec.once:
+            continue
+        period, values = ManualPeriod(db, schedule, run), trigger_values(db, run) or default_params(schedule)
+        alike = kept[run.schedule_id, period.span.start_ms, frozenset(values.items())]
+        if run.trigger_id and period.has_calendar and any(period.may_do_work_of(each.time) for each in alike):
+            yield run.run_id
+        else:
+            alike.append(period)
+
+
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
     """Return whether a bulk rerun passes over a run, because its work may be done and is harmful to repeat."""
     return has_harmful_effects(commit, run) or find_repeat_of_run(commit, run) is not None
@@ -128,6 +147,22 @@ def _find_making_up_run(db: sqlite3.Connection, schedule: Schedule, run: Run) ->
         has_period = manual.run_id != run.run_id and period.may_do_work_of(period.time_of_run(run))
         if has_period and not have_other_params(db, run, manual):
             return manual
+    return _find_occurrence_since(db, schedule, run) if run.scheduled_for_ms is None else None
+
+
+def _find_occurrence_since(db: sqlite3.Connection, schedule: Schedule, manual: Run) -> Run | None:
+    """Return a scheduled run of a manual run's period that is unfinished, or has succeeded since the trigger.
+
+    A resolution does not count, because `trigger` advises one so that the manual run can stand in.
+    """
+    if schedule.spec.once:
+        return None
+    period = ManualPeriod(db, schedule, manual)
+    for each in nearby_runs.scheduled_from(db, schedule.schedule_id, period.span.start_ms, period.span.end_ms):
+        has_succeeded = each.state is RunState.SUCCEEDED and (each.ended_ms or 0) >= manual.created_ms
+        run = queries.run(db, each.run_id) if has_succeeded or each.state not in TERMINAL else None
+        if run and period.may_do_work_of(period.time_of_run(run)) and not have_other_params(db, manual, run):
+            return run
     return None
 
 

@@ -1,11 +1,12 @@
 """Predicts and describes the refusals of a batch's operations. A bulk action and its preview share these checks."""
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.bulk import NOT_IDEMPOTENT, RefusalForm
-from fencepost.models.outstanding.resolutions import PARTLY_DONE
 from fencepost.models.rerun.marks import OUTDATED
+from fencepost.models.schedules import REPEATS_MANUAL_RUN
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.outstanding import resolve
 from fencepost.runner.checkpoint.apply.rerun import reopen
@@ -19,10 +20,13 @@ from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.rerun.known_repeats import needs_single_rerun
+from fencepost.runner.management.advice.rerun.known_repeats import (
+    find_repeat_of_run,
+    find_repeats_among,
+    needs_single_rerun,
+)
 from fencepost.runner.management.api.access.permissions import may_access
 from fencepost.runner.management.api.stored_results import needs_access_check, scope_refusal
 from fencepost.runner.management.forms.refusal_text import explain_refusal
@@ -50,7 +54,21 @@ class Includes(NamedTuple):
 DEFAULT_INCLUDES: Final = Includes()
 
 
-def check_item(commit: Commit, op: Item, principal: Principal, includes: Includes) -> OpResult | None:
+def check_items(commit: Commit, ops: Sequence[Item], principal: Principal, includes: Includes) -> list[OpResult | None]:
+    """Return the refusal of each operation of a batch, or None. Two reruns of the same work must not both pass."""
+    refusals = [_check_item(commit, op, principal, includes) for op in ops]
+    reruns = {
+        op.run_id: index
+        for index, op in enumerate(ops)
+        if isinstance(op, Rerun) and not op.succeeded and refusals[index] is None
+    }
+    for run_id in find_repeats_among(commit, list(filter(None, map(commit.cache.run, reruns)))):
+        if queries.stored_result(commit.cache.db, ops[reruns[run_id]].operation.key) is None:
+            refusals[reruns[run_id]] = OpResult("refused", REPEATS_MANUAL_RUN)
+    return refusals
+
+
+def _check_item(commit: Commit, op: Item, principal: Principal, includes: Includes) -> OpResult | None:
     """Return the refusal of an operation that is about to be submitted, perhaps not for the first time, or None."""
     stored = queries.stored_result(commit.tables, op.operation.key)
     if stored is None:
@@ -118,8 +136,8 @@ def _refusal_for_run(
         return cancel.check_cancel(run, only_pending=op.only_pending is True)
     if (refusal := reopen.check_rerun(commit, op)) is not None:
         return refusal
-    if not op.succeeded and events.is_partly_done(commit.cache.db, run):
-        return OpResult("refused", PARTLY_DONE)
+    if not op.succeeded and (repeat := find_repeat_of_run(commit, run)) is not None:
+        return OpResult("refused", repeat.code)
     return _check_includes(commit, run, includes)
 
 

@@ -35,7 +35,7 @@ from fencepost.runner.management.api.bulk.batch_refusals import (
     DEFAULT_INCLUDES,
     Includes,
     Item,
-    check_item,
+    check_items,
     refusal_form,
 )
 from fencepost.runner.management.api.bulk.bulk_start import record_start, require_schedule
@@ -164,7 +164,7 @@ def _preview(
     reject_lost_key(db, operation=request)
     commit = Commit.read_only(db, 0, voter.node.cluster_version)
     commit.cache.load_runs([op.run_id for op in ops if not isinstance(op, CancelJob)])
-    refusals = [check_item(commit, op, principal, includes) for op in ops]
+    refusals = check_items(commit, ops, principal, includes)
     fleet = voter.owner.fleet(queries.drained_workers(db))
     # After a restore, workers get time to report. Only new attestations wait for that; a repeat has its result.
     accepted = (op for op, refusal in zip(ops, refusals, strict=True) if refusal is None)

@@ -28,7 +28,7 @@ from fencepost.models.bulk import (
     without_unselected,
 )
 from fencepost.models.jobs import SCHEDULED
-from fencepost.models.outstanding.resolutions import DONE, PARTLY_DONE, UNDO
+from fencepost.models.outstanding.resolutions import DONE, UNDO
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
 from fencepost.models.rerun.marks import Mark
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import has_earlier_definition
@@ -46,7 +46,7 @@ from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.outstanding import restored_work
 from fencepost.runner.management.advice.outstanding.failure_groups import failure_group
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.rerun.known_repeats import find_repeat_of_run, needs_single_rerun
+from fencepost.runner.management.advice.rerun.known_repeats import REPEAT_CODES, needs_single_rerun
 from fencepost.runner.management.advice.rerun.repeat_evidence import caution_reasons_of_cached_run
 from fencepost.runner.management.advice.rerun.rerun_advice import rerun_action_of_cached_run
 from fencepost.runner.management.advice.rerun.rerun_dependants import dependants_of_rerun
@@ -273,15 +273,15 @@ def _run_matches(
 def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, run: Run) -> MatchForm:
     """Add what a person needs to decide on a rerun: its reasons for caution and its overrides."""
     attempts, refusal = commit.cache.attempts(run.run_id), match.refusal
-    if refusal is not None and refusal != NOT_IDEMPOTENT and refusal.code not in {PERMANENT, PARTLY_DONE}:
+    if refusal is not None and refusal != NOT_IDEMPOTENT and refusal.code not in {PERMANENT, *REPEAT_CODES}:
         return match
     # The suggested rerun has no override, so it would be refused if the selection needed one.
-    if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force or find_repeat_of_run(commit, run)):
+    if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
         action, doubt, _ = rerun_action_of_cached_run(commit, run)
         match = structs.replace(match, action=action)
     else:
         doubt = caution_reasons_of_cached_run(commit, run)
-    if refusal is not None and refusal.code == PARTLY_DONE:  # none of `needs` overrides it
+    if refusal is not None and refusal.code in REPEAT_CODES:  # none of `needs` overrides it
         return structs.replace(match, reasons=doubt.reasons)
     if refusal is None:
         dependants = dependants_of_rerun(commit, run)

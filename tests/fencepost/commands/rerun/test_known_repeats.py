@@ -104,3 +104,61 @@ async def test_partly_done_work_is_offered_only_for_resolution_and_its_rerun_nee
         assert 'name="succeeded"' in await browser.get(f"act/rerun?run_id={run_id}")
     await site.cli(f"rerun {run_id} --succeeded")
     assert site.work() == [("payout", six(1))]
+
+
+@pytest.mark.parametrize("failed", ["payout", "load"])
+async def test_a_bulk_rerun_passes_over_work_that_was_paid_by_hand(failed):
+    site = await site_with(*([daily()] if failed == "payout" else [daily("load"), schedule(after="load")]))
+    site.fail(site.due(six(1), failed))
+    await pay_by_hand(site, 1)
+    line = f"rerun --schedule demo/{failed}"
+    for options in ("", "--may-have-run"):
+        printed = await site.cli(f"{line} {options}")
+        assert (printed.code, "--may-have-run" in printed.out + printed.err, site.work()) == (Exit.REFUSED, False, [])
+    await site.cli(f"{line} --may-have-run --succeeded")
+    assert site.work().count(("payout", six(1))) == 1
+
+
+def pay_all(site):
+    """Let each waiting run succeed, and return their number."""
+    paid = 0
+    while waiting := site.db.execute("SELECT run_id FROM runs WHERE state = 'Pending' ORDER BY run_id").fetchone():
+        site.succeed(waiting[0])
+        paid += 1
+    return paid
+
+
+async def fail_by_hand(site):
+    site.clock.now_ms = site.at_ms(six(1) + 120)
+    return site.fail((await site.named("/v1/trigger"))["run_id"])
+
+
+async def test_a_failed_manual_run_is_not_rerun_once_a_backfill_pays_its_day():
+    site = await site_with(daily())
+    site.skip(six(1), six(1))
+    manual = await fail_by_hand(site)
+    await site.cli(BACKFILL.format("payout", 1, 1))
+    for payments in (1, 0):  # while the backfill waits, and after it
+        for words in (manual, "--namespace demo --may-have-run"):
+            assert (await site.cli(f"rerun {words}")).code is Exit.REFUSED
+        assert pay_all(site) == payments
+    assert not any(map(command_of, await site.items()))
+    await site.cli(f"rerun {manual} --succeeded")
+    assert pay_all(site) == 1
+
+
+async def test_an_extra_manual_run_can_be_rerun():
+    site = await site_with(daily())
+    site.succeed(site.due(six(1)))
+    manual = await fail_by_hand(site)
+    site.succeed(site.due(six(2)))
+    await site.cli(f"rerun {manual}")
+    assert pay_all(site) == 1
+
+
+async def test_a_bulk_rerun_of_a_failure_and_its_failed_manual_run_pays_once():
+    site = await site_with(daily())
+    site.fail(site.due(six(1)))
+    await fail_by_hand(site)
+    await site.cli("rerun --namespace demo --may-have-run")
+    assert pay_all(site) == 1
