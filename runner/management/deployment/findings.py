@@ -64,6 +64,7 @@ class Code(StrEnum):
     ENABLED_COPY = auto()
     EXISTING_COPY = auto()
     HARMLESS_COPY = auto()
+    MOVED_INTO_HELD_PERIOD = auto()
     MOVED_PAYMENT = auto()
     POSSIBLE_REPLACEMENT = auto()
     REPEATING_REPLACEMENT = auto()
@@ -197,6 +198,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.ENABLED_COPY: _WARNING,
     Code.EXISTING_COPY: _NOTE,
     Code.HARMLESS_COPY: _NOTE,
+    Code.MOVED_INTO_HELD_PERIOD: _REFUSAL,
     Code.MOVED_PAYMENT: _REFUSAL,
     Code.POSSIBLE_REPLACEMENT: _WARNING,
     Code.REPEATING_REPLACEMENT: _REFUSAL,

@@ -32,6 +32,7 @@ from fencepost.runner.management.deployment.checks import (
     dependant_frequency,
     early_runs,
     exclusion_edits,
+    moved_periods,
     moved_runs,
     omissions,
     other_namespaces,
@@ -118,6 +119,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
     Check(upstreams.check_skip_limit),
     Check(past_times.check_repeated_times),
     Check(other_namespaces.check_other_namespaces),
+    Check(moved_periods.check_moved_periods),
     Check(upstreams.check_frozen_upstreams),
 )
 """These see the whole apply, in the step that matches it with the stored schedules unless it prunes thousands."""

@@ -40,6 +40,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: a new schedule under a former name of {other}, which remains;"
         " if they do the same work, remove one with `fencepost delete`"
     ),
+    Code.MOVED_INTO_HELD_PERIOD: (
+        "{schedule}: {other} already holds {period}, but `once` does not span namespaces, so that period would run"
+        " again; {fix}"
+    ),
     Code.TWIN_IN_OTHER_NAMESPACE: (
         "{schedule}: {source} also keeps it in namespace {namespace}, so its work runs twice; to move it, apply with"
         " --prune --namespace {namespace}; for a second tenant, give each its own --set NAME"

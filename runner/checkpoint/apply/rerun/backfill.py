@@ -1,6 +1,5 @@
 """Backfill: runs past occurrences that never launched, under their original time and idempotency key."""
 
-import sqlite3
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -96,6 +95,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
             backlog: Backlog | None = "backfill" if has_coverage else None
             created.append(enqueue_past_run(commit, schedule, at_ms, backlog, cause, moved_ms))
     run_limit.count_backfill(commit, schedule, chosen.values())
+    _advance_watermark(commit, schedule, max(chosen, default=0))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         for run_id, verdict in zip(created, chosen.values(), strict=True):
             _record_overrides(commit, run_id, op, verdict)
@@ -107,6 +107,14 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         if is_pruned(schedule, min(chosen)):
             commit.db.execute(_COUNT_FORCED, (schedule.schedule_id,))
     return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": created, **selection.report})
+
+
+def _advance_watermark(commit: Commit, schedule: Schedule, last_ms: int) -> None:
+    """Pass the runs that were forced beyond `max_runs`, so that planning does not meet them if it resumes."""
+    if last_ms > schedule.watermark_ms and _has_stopped_at_limit(commit, schedule):
+        commit.cache.update_schedule(
+            schedule.schedule_id, watermark_ms=last_ms, tail_skip_ms=None, revision=commit.revision
+        )
 
 
 def _record_overrides(commit: Commit, run_id: str, op: Backfill, verdict: Verdict) -> None:
@@ -307,10 +315,18 @@ def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) ->
     return IN_SHADOW if schedule.spec.shadow else None
 
 
-def backfillable_until_ms(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> int:
-    """Return the latest time that a backfill may name: the watermark, or the present for an `after` schedule."""
-    present_ms = coverage.nominal_present_ms(db, schedule, now_ms)
-    return present_ms if isinstance(schedule.spec.trigger, After) else min(schedule.watermark_ms, present_ms)
+def backfillable_until_ms(commit: Commit, schedule: Schedule) -> int:
+    """Return the latest time that a backfill may name: the watermark, or the present if no plan will advance that."""
+    present_ms = coverage.nominal_present_ms(commit.tables, schedule, commit.now_ms)
+    if isinstance(schedule.spec.trigger, After) or _has_stopped_at_limit(commit, schedule):
+        return present_ms
+    return min(schedule.watermark_ms, present_ms)
+
+
+def _has_stopped_at_limit(commit: Commit, schedule: Schedule) -> bool:
+    """Return whether planning has ended at `max_runs`."""
+    is_planned = schedule.enabled and not isinstance(schedule.spec.trigger, After)
+    return is_planned and schedule.reached_max_runs and run_limit.counts_skips(commit, schedule)
 
 
 def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
@@ -330,7 +346,7 @@ def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | N
         return "schedule_held"
     if op.schedule_revision != schedule.definition_revision:
         return "stale_plan"
-    planned_ms = backfillable_until_ms(commit.tables, schedule, commit.now_ms)
+    planned_ms = backfillable_until_ms(commit, schedule)
     error = _invalid_times_reason(op.instants, planned_ms) or _invalid_times_reason(
         [each.at_ms for each in op.unplanned], planned_ms
     )

@@ -133,6 +133,18 @@ def find_namesakes(
     return [schedule_id for (schedule_id,) in db.execute(query, values)]
 
 
+def find_deleted_namesakes(
+    db: sqlite3.Connection, name: FullName, digests: Sequence[str], namespaces: Collection[str] | None, limit: int
+) -> list[str]:
+    """Return the deleted schedules with this name and one of these targets, in another of `namespaces`."""
+    query = (
+        f"SELECT schedule_id FROM {_EACH_WANTED} schedules_by_work WHERE {IS_SCHEDULE} AND {LAST_DIGEST} = wanted.value"
+        f" AND name = :name AND {_IS_VISIBLE} AND {_NOT_IGNORED} AND deleted_ms IS NOT NULL LIMIT :limit"
+    )
+    values = _scope_values([name], namespaces, limit) | {"wanted": json.encode(digests).decode(), "name": name[1]}
+    return [schedule_id for (schedule_id,) in db.execute(query, values)]
+
+
 def _scope_values(ignored: Collection[FullName], namespaces: Collection[str] | None, limit: int) -> dict[str, object]:
     visible = None if namespaces is None else json.encode(sorted(namespaces)).decode()
     return {"ignored": _encode_names(ignored), "namespaces": visible, "limit": limit}

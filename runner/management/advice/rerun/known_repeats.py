@@ -23,6 +23,7 @@ from fencepost.runner.calendar.periods import Unit, period_of, unit_of
 from fencepost.runner.checkpoint.apply.rerun.backfill import occurrence_run_id
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import trigger_values
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED
 from fencepost.runner.checkpoint.states.dependency import Upstream
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
@@ -48,14 +49,18 @@ class Repeat(NamedTuple):
         selector: the arguments with which `resolve` closes the work that would be repeated.
         other: the run that has done that work or is doing it; None if the work is partly done.
         is_of_dependant: resolving it lets the requested work run.
+        is_before_move: `other` is of the namespace that the schedule was moved from.
     """
 
     selector: str
     other: Run | None = None
     is_of_dependant: bool = False
+    is_before_move: bool = False
 
     @property
     def code(self) -> str:
+        if self.is_before_move:
+            return HAS_SUCCEEDED
         return PARTLY_DONE if self.other is None else REPEATS_MANUAL_RUN
 
     @property
@@ -79,6 +84,9 @@ class Repeat(NamedTuple):
             fix = f"do the rest by hand, and run {{}}; to repeat that part, add {_OVERRIDE}"
             return Advice("the work was reported as partly done", fix, command)
         result = "has succeeded in" if other.state in TERMINAL else f"is {other.state.value} for"
+        if self.is_before_move:
+            subject = f"run {other.run_id} of {other.namespace}/{other.schedule}, since deleted,"
+            return Advice(f"{subject} {result} the same period", f"if that was other work, add {_OVERRIDE}")
         subject = f"{'manual' if other.scheduled_for_ms is None else 'scheduled'} run {other.run_id}"
         if self.is_of_dependant:
             subject += f" of the dependant {other.namespace}/{other.schedule}"
@@ -158,7 +166,7 @@ def _find_occurrence_since(db: sqlite3.Connection, schedule: Schedule, manual: R
     if schedule.spec.once:
         return None
     period = ManualPeriod(db, schedule, manual)
-    for each in nearby_runs.scheduled_from(db, schedule.schedule_id, period.span.start_ms, period.span.end_ms):
+    for each in nearby_runs.scheduled_from(db, schedule.schedule_id, period.span.start_ms, period.span.end_ms - 1):
         has_succeeded = each.state is RunState.SUCCEEDED and (each.ended_ms or 0) >= manual.created_ms
         run = queries.run(db, each.run_id) if has_succeeded or each.state not in TERMINAL else None
         if run and period.may_do_work_of(period.time_of_run(run)) and not have_other_params(db, manual, run):

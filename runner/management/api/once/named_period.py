@@ -51,9 +51,7 @@ def check_not_too_early(period: TriggerPeriod) -> None:
     until_then = Dates(date.min, period.dates.last)
     if period_records.has_any(period.commit.tables, schedule.spec.namespace, period.once.id, until_then):
         return
-    problem = (
-        f"{period.name} ended before the first period of {schedule.spec.qualified_name}, and has nothing to resolve"
-    )
+    problem = f"{period.name} ended before the first period of {schedule.spec.qualified_name}"
     raise refusal_problem(
         PERIOD_OUT_OF_RANGE, advice=Advice(f"{problem}; the current period is {period.current.argument}")
     )

@@ -44,6 +44,7 @@ from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding.restored_work import retry_after_s
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.rerun.known_repeats import Repeat, find_repeats_of_occurrences
+from fencepost.runner.management.advice.rerun.moved_work import find_repeats_of_moved_work
 from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action, examine_occurrences
 from fencepost.runner.management.api.dependants import held_back
 from fencepost.runner.management.api.dry_run import dry_run
@@ -92,7 +93,9 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     _requested_range(body).validate()
     if body.dry_run:
         return Read(partial(_rehearse, body=body, principal=principal))
-    return DeferredChange(partial(_prepare, body=body, principal=principal), retry=partial(_prepare_retry, body))
+    return DeferredChange(
+        partial(_prepare, body=body, principal=principal), retry=partial(_prepare_retry, body, principal)
+    )
 
 
 def _requested_range(body: BackfillBody) -> RequestedRange:
@@ -104,7 +107,7 @@ def _read_span(db: sqlite3.Connection, context: ReadContext, body: BackfillBody)
 
 
 def _prepare_retry(
-    body: BackfillBody, db: sqlite3.Connection, context: ReadContext, stored: OpResult
+    body: BackfillBody, principal: Principal, db: sqlite3.Connection, context: ReadContext, stored: OpResult
 ) -> Sliced[Change]:
     """Return an empty operation, which gets the key's stored result, with the warnings, which are not stored."""
     span, caution, held = _read_span(db, context, body), None, list[str]()
@@ -120,14 +123,15 @@ def _prepare_retry(
             held = yield from held_back.backfill_warnings(context, schedule, chosen_ms, _doubted_times(stored.detail))
         db = yield
         with suppress(Problem):  # the stored result stands, even if the request would be refused now
-            repeats = (yield from _select(db, context, replace(body, mark=None), span)).repeats
+            repeats = (yield from _select(db, context, replace(body, mark=None), span, principal)).repeats
     return _change(Backfill(UNSENT, span.namespace, span.name, 0, ()), caution, held, repeats)
 
 
-def _read_op(db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange) -> Sliced[tuple[Backfill, list[int]]]:
+def _read_op(commit: Commit, body: BackfillBody, span: ScheduleRange) -> Sliced[tuple[Backfill, list[int]]]:
     """Read the schedule and the recorded occurrences that may run, and continue with `_build_op`."""
+    db = commit.tables
     schedule = _backfillable_schedule(db, body)
-    reached_ms = backfillable_until_ms(db, schedule, queries.head(db).now_ms)
+    reached_ms = backfillable_until_ms(commit, schedule)
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
     if body.include_skipped or body.force:
         skips = coverage.skips_within(db, schedule.schedule_id, *within)
@@ -212,12 +216,17 @@ def _complete_op(commit: Commit, fleet: Fleet, op: Backfill, schedule: Schedule,
     return op
 
 
-def _select(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange) -> Sliced[_Selected]:
-    op, planned = yield from _read_op(db, body, span)
+def _select(
+    db: sqlite3.Connection, context: ReadContext, body: BackfillBody, span: ScheduleRange, principal: Principal
+) -> Sliced[_Selected]:
+    op, planned = yield from _read_op(context.commit(db), body, span)
     db = yield
     commit, schedule = context.commit(db), _backfillable_schedule(db, body)
     op = _complete_op(commit, context.fleet(), op, schedule, planned)
-    repeats = {} if body.succeeded else find_repeats_of_occurrences(commit, schedule, op.instants)
+    repeats = dict[int, Repeat]()
+    if not body.succeeded:
+        repeats |= find_repeats_of_moved_work(db, schedule, op.instants, principal.namespaces)
+        repeats |= find_repeats_of_occurrences(commit, schedule, op.instants)
     if repeats:  # an occurrence that is omitted anyway keeps its own reason
         checked = check_backfill(commit, op)
         chosen = {} if isinstance(checked, OpResult) else checked[1].chosen
@@ -227,7 +236,7 @@ def _select(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, sp
 
 
 def _prepare(db: sqlite3.Connection, context: ReadContext, body: BackfillBody, principal: Principal) -> Sliced[Change]:
-    commit, schedule, op, repeats = yield from _select(db, context, body, _read_span(db, context, body))
+    commit, schedule, op, repeats = yield from _select(db, context, body, _read_span(db, context, body), principal)
     if isinstance(checked := check_backfill(commit, op), OpResult):
         return _change(op, None, [], {})
     _, selection = checked
@@ -251,7 +260,7 @@ def _rehearse(
     db: sqlite3.Connection, context: ReadContext, body: BackfillBody, principal: Principal
 ) -> Sliced[BackfillForm]:
     span = _read_span(db, context, body)
-    commit, schedule, op, repeats = yield from _select(db, context, body, span)
+    commit, schedule, op, repeats = yield from _select(db, context, body, span, principal)
     _, selection = dry_run(commit, op, principal, check_backfill)
     mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))
     examined_ms = list(selection.chosen or repeats)  # if nothing would run, the caution names the manual run

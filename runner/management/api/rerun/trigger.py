@@ -23,7 +23,7 @@ from fencepost.runner.management.advice.once.trigger_period import (
 from fencepost.runner.management.advice.once.trigger_replacement import preview_replacement
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.access.permissions import live_schedule
-from fencepost.runner.management.api.once.named_period import check_not_too_far, read_period
+from fencepost.runner.management.api.once.named_period import check_not_too_early, check_not_too_far, read_period
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
 from fencepost.runner.management.api.stored_results import scope_refusal
@@ -71,9 +71,11 @@ def _with_named_period(op: Trigger, period: TriggerPeriod) -> Trigger:
 
 
 def _first_objection(period: TriggerPeriod, op: Trigger) -> Objection | None:
-    """Return why the operation may not run the period. Raises `Problem` if a named one is too far ahead."""
+    """Return why the operation may not run the period. Raises `Problem` if a named one is out of range."""
     if period.is_named:
         check_not_too_far(period)
+        if period.recorded_time_ms() is None and not period.is_still_to_come():
+            check_not_too_early(period)
         return check_named_occurrence(period) or (None if op.force else next(find_objections(period), None))
     return None if op.force else check_params(period, op.params or {}) or next(find_objections(period), None)
 

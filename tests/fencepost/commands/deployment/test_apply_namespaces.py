@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.support.deployments import Site, hourly
+from tests.support.deployments import Site, advised_keys, hourly
 
 SOURCES = pytest.mark.parametrize(("source", "options"), [("file", ""), ("code", ""), ("file", "--set shop")])
 
@@ -72,3 +72,45 @@ def test_a_namesake_with_other_work_does_not_hide_the_moved_schedule(site):
     others = [payout(namespace, command={"argv": ["pay", namespace]}) for namespace in "az"]
     site.deploy(file=[*others, payout("m")], options="--set shop")
     assert "--namespace m;" in site.refused("--set shop", file=[*others[:1], payout("n")])
+
+
+DAILY_ONCE = {"once": {"id": "payout", "per": "day"}}
+MOVE = "--prune --yes --namespace shop"
+
+
+@pytest.mark.parametrize(
+    ("early", "paid"), [("trigger shop/payout", 1), ("resolve shop/payout --period 2026-01-01 --done --because x", 0)]
+)
+def test_a_move_into_a_held_period_needs_the_advised_start(site, early, paid):
+    site.deploy(file=[payout("shop", **DAILY_ONCE)], options="")
+    site.cli(early)
+    assert payments_until(site, 1) == paid
+    keys = advised_keys(site.refused(MOVE, file=[payout("billing", **DAILY_ONCE)]))
+    site.deploy(file=[payout("billing", **DAILY_ONCE, **keys)], options=MOVE)
+    assert (payments_until(site, 6, 7), payments_until(site, 30)) == (paid, paid + 1)
+
+
+def test_no_start_is_advised_that_would_lose_an_unpaid_period(site):
+    site.deploy(file=[payout("shop", **DAILY_ONCE)], options="")
+    site.cli("resolve shop/payout --period 2026-01-02 --done --because x")
+    assert "start =" not in site.refused(MOVE, file=[payout("billing", **DAILY_ONCE)])
+
+
+@pytest.mark.parametrize("settings", [{}, DAILY_ONCE, {"cron": "0 5 * * *"}], ids=["plain", "once", "other time"])
+def test_a_backfill_after_a_move_omits_the_day_that_was_paid_before_it(site, settings):
+    site.deploy(file=[payout("shop") | (settings if "once" in settings else {})], options="")
+    assert payments_until(site, 6, 7) == 1
+    site.deploy(file=[payout("billing", **settings)], options=MOVE)
+    line = "backfill billing/payout --to 2026-01-01 --from"
+    site.cli(f"{line} 2026-01-01", status=1)
+    assert payments_until(site, 8) == 1
+    site.cli(f"{line} 2025-12-31 --force")
+    assert payments_until(site, 9) == 2
+    site.cli(f"{line} 2026-01-01 --succeeded")
+    assert payments_until(site, 10) == 3
+
+
+def test_a_trigger_of_a_period_before_the_schedule_advises_no_command(site):
+    site.deploy(file=[payout("shop", **DAILY_ONCE)], options="")
+    message = site.cli("trigger shop/payout --period 2025-01-01", status=1)
+    assert ("fencepost" in message, "2026-01-01" in message, payments_until(site, 1)) == (False, True, 0)

@@ -1,6 +1,7 @@
 """Three instalments stay three, whatever is skipped, backfilled or resolved."""
 
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
 
 import pytest
 
@@ -119,3 +120,29 @@ def test_the_planner_ends_a_long_outage_at_the_limit(monkeypatch, once, march, m
         client.resolve_range("shop/collect", march, since=date(2027, 3, 2), until=date(2027, 3, 2), because="checked")
     client.advance(timedelta(days=120))
     assert (paid, list(client.runs(outstanding=True))) == (months, [])
+
+
+@pytest.mark.parametrize("shift", [{}, {"shift": {"to": "previous"}, "exclude": ["sun"]}], ids=["plain", "shift"])
+def test_a_day_after_the_last_instalment_needs_force_and_is_collected_once(monkeypatch, shift):
+    monkeypatch.setattr("fencepost.worker.task._tasks", {})
+    monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+    paid = []
+
+    @fencepost.task("collect")
+    def collect(run: fencepost.Run):
+        paid.append(run.local_time.day)
+
+    client = fencepost.testing.Client(now=datetime(2027, 3, 1, tzinfo=UTC))
+    put = partial(client.put_schedule, "shop/collect", task="collect", cron="0 6 * * 1-5", **shift)
+    put(max_runs=3)
+    client.advance("5d")
+    backfill = partial(client.backfill, "shop/collect", since=date(2027, 3, 4), until=date(2027, 3, 4))
+    with pytest.raises(fencepost.Refused) as refusal:
+        backfill()
+    assert refusal.value.code == "max_runs"
+    for _ in range(2):
+        backfill(force=True)
+        client.advance("1m")
+    put(max_runs=5)
+    client.advance("7d")
+    assert paid == [1, 2, 3, 4, 8]
