@@ -295,7 +295,7 @@ class ScheduleSpec(Struct, frozen=True):
 
     @property
     def starts_until_next(self) -> bool:
-        """Whether an occurrence may start until the next one is due; see `planning.late_starts`."""
+        """Whether an occurrence may start until the next one is due, dependants aside; see `planning.late_starts`."""
         if not self.excuses_waits or self.idempotent is not True:
             return False
         parts = self.trigger.triggers if isinstance(self.trigger, AnyOf) else (self.trigger,)

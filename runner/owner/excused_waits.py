@@ -2,6 +2,8 @@
 
 Each minute, the owner examines the runs that would expire within the hour, and gives that minute back to those whose
 wait `_is_excused`. Time in which no owner looks, as in an outage or on a suspended host, always counts.
+
+It also takes the longer window from a waiting run whose schedule has since gained a dependant that is not idempotent.
 """
 
 import sqlite3
@@ -15,8 +17,8 @@ from fencepost.runner.checkpoint.states import lateness
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs.open_attempts import all_attempts
 from fencepost.runner.checkpoint.tables.schedules import coverage
-from fencepost.runner.checkpoint.tables.schema import JOB_RUN, NOT_DELIVERY
-from fencepost.runner.planning.late_starts import following_due_ms
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, NOT_DELIVERY, RUNS_AFTER
+from fencepost.runner.planning.late_starts import following_due_ms, for_planning
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.schedule_spec import DEFAULT_WINDOW_MS
 from fencepost.runner.workers.contact import Contact
@@ -31,6 +33,28 @@ _EXPIRING: Final = f"""
     SELECT closing_ms, run_id, {NOT_DELIVERY} AND NOT {JOB_RUN} FROM runs INDEXED BY runs_closing
     WHERE state = 'Pending' AND closing_ms IS NOT NULL AND closing_ms > ? AND (closing_ms, run_id) < (?, ?)
     ORDER BY closing_ms DESC, run_id DESC LIMIT {SLICE_RUNS}"""  # noqa: S608 -- constants of this package
+_LONG_WAITS_OF_UPSTREAMS: Final = f"""
+    SELECT run_id FROM (
+        SELECT DISTINCT namespace, {RUNS_AFTER} AS name FROM schedules INDEXED BY schedules_after
+        WHERE {RUNS_AFTER} IS NOT NULL AND deleted_ms IS NULL
+    ) CROSS JOIN schedules USING (namespace, name) CROSS JOIN runs INDEXED BY runs_of_schedule USING (schedule_id)
+    WHERE state = 'Pending' AND closing_ms > ? AND backlog IS NULL"""  # noqa: S608 -- constants of this package
+
+
+def shortened_deadlines_ms(db: sqlite3.Connection, memory: CheckpointCache, now_ms: int) -> dict[str, int]:
+    """Return, by run ID, the end of the hour for the runs that may no longer wait until their next occurrence."""
+    found = {}
+    for (run_id,) in db.execute(_LONG_WAITS_OF_UPSTREAMS, (now_ms + DEFAULT_WINDOW_MS + 1,)).fetchall():
+        run = memory.run(db, run_id)
+        assert run is not None, "it was listed a moment ago"
+        (schedule,) = memory.schedules(db, (run.schedule_id,))
+        if for_planning(db, schedule) is not schedule:
+            found[run_id] = max(_due_ms(run) + DEFAULT_WINDOW_MS + 1, now_ms + INTERVAL_MS)
+    return found
+
+
+def _due_ms(run: Run) -> int:
+    return run.triggered_ms or run.scheduled_for_ms or run.created_ms
 
 
 class Waits:
@@ -88,7 +112,7 @@ class Waits:
 
     def _limit_ms(self, run: Run, schedule: Schedule, target: Target) -> int:
         """Return when a run is late, or the next occurrence is due if that is sooner."""
-        due_ms = run.triggered_ms or run.scheduled_for_ms or run.created_ms
+        due_ms = _due_ms(run)
         late_ms = due_ms + lateness.allowed_ms(schedule.spec, target)
         try:
             next_ms = following_due_ms(coverage.root_of(self._db, schedule), run.scheduled_for_ms or due_ms, due_ms)
@@ -105,11 +129,15 @@ class WaitSweep:
     _waited_ms: int = 0
     _before: tuple[int, str] | None = None
 
+    def begins_at(self, now_ms: int) -> bool:
+        """Return whether `next_slice` would begin a sweep."""
+        return self._before is None and now_ms >= (self._began_ms or now_ms) + INTERVAL_MS
+
     def next_slice(self, db: sqlite3.Connection, now_ms: int) -> tuple[list[str], int]:
         """Return the IDs of the runs to examine now, and the time since the previous sweep."""
         if self._before is None:
             self._began_ms = self._began_ms or now_ms
-            if now_ms < self._began_ms + INTERVAL_MS:
+            if not self.begins_at(now_ms):
                 return [], 0
             self._began_ms, self._waited_ms = now_ms, min(now_ms - self._began_ms, 2 * INTERVAL_MS)
             self._before = (now_ms + DEFAULT_WINDOW_MS + 1, "")

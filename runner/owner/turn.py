@@ -20,9 +20,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdmitOp,
     ClaimOp,
     CloseOp,
-    ExtendDeadlines,
     FenceOp,
     RecordRollback,
+    SetDeadlines,
 )
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, RewindClock, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
@@ -389,7 +389,7 @@ def _plan_before_edit(
         if len(batch.items) >= MAX_DRAINED + MAX_CATCH_UP or batch.enumerated >= MAX_ENUMERATED_PER_TURN:
             return False
         since_ms, behind_ms = owned.deferred_since_ms(row), owned.backlogs.excused_since_ms(row, now_ms)
-        due_first, reached = due_schedules.plan_before_edit(row, view.head, now_ms, behind_ms)
+        due_first, reached = due_schedules.plan_before_edit(view.for_planning(row), view.head, now_ms, behind_ms)
         batch.items += [BatchItem(part) for op in due_first for part in split_deferred(row, op, since_ms)]
         batch.enumerated += planning_cost(row, due_first)
         caught_up.add(row.schedule_id)
@@ -420,8 +420,8 @@ def _deadline_ops(view: TurnView, owned: OwnedEpoch, context: TurnContext, timin
         if turned_away:  # unlike `lose_silent`, an endless timeout also covers webhooks
             yield from overdue(turned_away, timing=replace(timing, contact_s=inf))
     if not context.halted:
-        if view.extended_ms and context.has_disk_space:  # otherwise no run could start, whatever is ahead of it
-            yield ExtendDeadlines(view.extended_ms)
+        if view.deadlines_ms and context.has_disk_space:  # otherwise no run could start, whatever is ahead of it
+            yield SetDeadlines(view.deadlines_ms)
         # These precede planning, so a run that can no longer start makes no catch-up run an overlap.
         yield from (FenceOp(each.run_id, each.n, MISSED_WINDOW) for each in view.expired_claims)
         yield from (CloseOp(run_id) for run_id in view.closing)
@@ -466,7 +466,7 @@ def _plan_due(
     """Plan due schedules other than `handled`; record their fire times and the namespaces left behind in `batch`."""
     fire_times, is_quarantined = owned.fire_times, owned.is_plan_quarantined
     rows = [row for row in view.schedules if row.schedule_id not in handled and not is_quarantined(row.schedule_id)]
-    plans = _plan_rows(rows, view, owned, context) if rows else []
+    plans = _plan_rows(list(map(view.for_planning, rows)), view, owned, context) if rows else []
     batch.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
     batch.unplanned = fire_times.unplanned_namespaces(
         context.now_ms, is_quarantined, handled | {op.schedule_id for op, _ in plans}

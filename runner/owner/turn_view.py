@@ -35,13 +35,14 @@ from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_list
 from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey, find_deliverable
-from fencepost.runner.owner.excused_waits import Waits, WaitSweep
+from fencepost.runner.owner.excused_waits import Waits, WaitSweep, shortened_deadlines_ms
 from fencepost.runner.owner.local_times import with_offset
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.owner.task_settings import newly_required, runs_under
+from fencepost.runner.planning.late_starts import for_planning
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.assignment import (
     WorkerCapacity,
@@ -180,7 +181,8 @@ class TurnView(Struct, frozen=True):
         has_replaced: an occurrence that a manual run has replaced may need its skip.
         following: frees the stranded runs that the survey found, and makes schedules required as their tasks are.
         not_idempotent: the runs among `TurnQuery.permits` whose task some worker has reported as `idempotent=False`.
-        extended_ms: by run ID, the new start deadlines of runs whose wait does not count.
+        deadlines_ms: by run ID, the new start deadlines from `owner.excused_waits`.
+        planning_rows: by ID, those of `schedules` and `edited` that `for_planning` replaces.
         capacities: enough of the available workers for this turn's claims.
         passing: the IDs of the `schedules` that pass a burst, because a worker is idle for them.
     """
@@ -211,8 +213,12 @@ class TurnView(Struct, frozen=True):
     expired_claims: Sequence[Attempt] = ()
     following: Sequence[FollowEdit | RequireByTask] = ()
     not_idempotent: frozenset[str] = frozenset()
-    extended_ms: dict[str, int] = field(default_factory=dict)
+    deadlines_ms: dict[str, int] = field(default_factory=dict)
     passing: frozenset[str] = frozenset()
+    planning_rows: dict[str, Schedule] = field(default_factory=dict)
+
+    def for_planning(self, row: Schedule) -> Schedule:
+        return self.planning_rows.get(row.schedule_id, row)
 
     @property
     def attempts(self) -> list[Attempt]:
@@ -258,6 +264,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
         schedules=schedules,
         passing=passing,
+        planning_rows=_planning_rows(db, (*schedules, *edited.values())),
         by_worker=by_worker,
         claimable=tuple(with_offset(db, memory, each) for each in claimable),
         demand=demand,
@@ -278,9 +285,13 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         submitted=submitted,
         following=following,
         not_idempotent=frozenset(run.run_id for run in runs_under(NOT_IDEMPOTENT, permitted, query.is_reported)),
-        extended_ms=_excuse_waits(db, query, memory, head),
+        deadlines_ms=_excuse_waits(db, query, memory, head),
         expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
     )
+
+
+def _planning_rows(db: sqlite3.Connection, rows: Iterable[Schedule]) -> dict[str, Schedule]:
+    return {row.schedule_id: changed for row in rows if (changed := for_planning(db, row)) is not row}
 
 
 def _no_competition() -> SlotDemand:
@@ -323,12 +334,13 @@ def _require_before_launch(
 
 
 def _excuse_waits(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, head: Head) -> dict[str, int]:
-    """Examine the next slice of the waiting runs if that is due, and return the value of `TurnView.extended_ms`."""
+    """Examine the next slice of the waiting runs if that is due, and return the value of `TurnView.deadlines_ms`."""
+    shortened = shortened_deadlines_ms(db, memory, query.now_ms) if query.waits.begins_at(query.now_ms) else {}
     run_ids, waited_ms = query.waits.next_slice(db, query.now_ms)
     if not run_ids or head.frozen:
-        return {}
+        return shortened
     waits = Waits(db, memory, query.connected, query.now_ms)
-    return {run_id: at_ms for run_id in run_ids if (at_ms := waits.extended_deadline_ms(run_id, waited_ms))}
+    return shortened | {run_id: at_ms for run_id in run_ids if (at_ms := waits.extended_deadline_ms(run_id, waited_ms))}
 
 
 def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable[Attempt], epoch: int) -> list[Attempt]:

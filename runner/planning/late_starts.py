@@ -1,8 +1,9 @@
 """Finds the next occurrence, which limits a late start under the default catch-up window. See runner/DESIGN.md.
 
-All functions raise `BadExpression` as `occurrences` does.
+The functions that read a calendar raise `BadExpression` as `occurrences` does.
 """
 
+import sqlite3
 from bisect import bisect_right
 from itertools import islice
 
@@ -12,9 +13,24 @@ from msgspec.structs import replace
 from fencepost.runner.calendar import Timing, next_run
 from fencepost.runner.calendar.timing import MAX_SKIPS
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.planning.shift import moves
-from fencepost.runner.schedule_spec import After, CatchUp, Manual, max_lateness_ms
+from fencepost.runner.schedule_spec import After, CatchUp, FullName, Manual, max_lateness_ms
+
+
+def for_planning(db: sqlite3.Connection, row: Schedule) -> Schedule:
+    """Return the row by which to judge a late start. That is harmless only if all the work it leads to is idempotent."""
+    if row.spec.starts_until_next and _leads_to_payment(db, row.spec.full_name):
+        return replace(row, spec=replace(row.spec, idempotent=False))
+    return row
+
+
+def _leads_to_payment(db: sqlite3.Connection, name: FullName) -> bool:
+    ids = list(queries.dependants_of(db, *name).values())
+    specs = (each.spec for each in queries.schedules_by_id(db, ids)) if ids else ()
+    return any(is_not_idempotent(spec) or _leads_to_payment(db, spec.full_name) for spec in specs)
 
 
 def following_due_ms(row: Schedule, at_ms: int, due_ms: int) -> int | None:

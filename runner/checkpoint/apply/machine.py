@@ -59,13 +59,13 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdoptOp,
     ClaimOp,
     CloseOp,
-    ExtendDeadlines,
     FenceOp,
     FollowEdit,
     LoseOp,
     RecordRollback,
     ReportOp,
     ResumeOp,
+    SetDeadlines,
 )
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -430,7 +430,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     ConditionChanged: notifications.on_condition_changed,
     WorkStranded: notifications.on_work_stranded,
     CloseOp: cancel.expire_run,
-    ExtendDeadlines: cancel.extend_deadlines,
+    SetDeadlines: cancel.set_deadlines,
     ForgetOperations: idempotency.prune_results,
     ClaimOp: admission.claim,
     AdmitOp: admission.admit,

@@ -64,7 +64,7 @@ Op = (
     | attempt_ops.ResumeOp
     | attempt_ops.AdoptOp
     | attempt_ops.CloseOp
-    | attempt_ops.ExtendDeadlines
+    | attempt_ops.SetDeadlines
     | attempt_ops.FollowEdit
     | attempt_ops.RecordRollback
     | management_ops.ForgetOperations

@@ -157,8 +157,8 @@ class CloseOp(Struct, frozen=True, tag="close"):
     run_id: str
 
 
-class ExtendDeadlines(Struct, frozen=True, tag="extend_deadlines"):
-    """Give Pending runs later start deadlines, by run ID. A run that has expired or has no deadline is left alone."""
+class SetDeadlines(Struct, frozen=True, tag="set_deadlines"):
+    """Change the start deadlines of Pending runs, by run ID. A run whose deadline has passed keeps it."""
 
     deadlines_ms: dict[str, int]
 

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
-from fencepost.runner.checkpoint.ops.attempt_ops import ExtendDeadlines
+from fencepost.runner.checkpoint.ops.attempt_ops import SetDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, SetEnabled
 from fencepost.runner.schedule_spec import CatchUp, Missed, ScheduleSpec
@@ -20,7 +20,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (NamedOccurrence, "moved_ms"): Feature.SHIFTED_TRIGGERS,
     (CatchUp, "is_default"): Feature.LATE_STARTS,
     (Materialise, "last_deadline_ms"): Feature.LATE_STARTS,
-    ExtendDeadlines: Feature.LATE_STARTS,
+    SetDeadlines: Feature.LATE_STARTS,
 }
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 REASONS_SINCE: Final[Mapping[str, Feature]] = {}

@@ -104,6 +104,7 @@ def schedule_form(
     *,
     served: Sequence[ServedPeriod],
     held_until_ms: int,
+    starts_until_next: bool,
 ) -> ScheduleForm:
     """Return a schedule's settings and status, without its target.
 
@@ -111,6 +112,7 @@ def schedule_form(
         root: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
         served: the chain's `periods_to_skip`.
         held_until_ms: the last coming time that `once` will skip, or 0. The next run is later.
+        starts_until_next: that of its definition, unless a dependant is not idempotent.
     """
     spec, trigger = row.spec, row.spec.trigger
     parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
@@ -131,7 +133,7 @@ def schedule_form(
         params=spec.params,
         required=spec.required,
         required_by_default=spec.is_required_by_default or UNSET,
-        default_window=_default_window(spec),
+        default_window="next_occurrence" if starts_until_next else _default_hour(spec),
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.endpoint or UNSET,
@@ -160,9 +162,7 @@ def schedule_form(
     )
 
 
-def _default_window(spec: ScheduleSpec) -> DefaultWindow | UnsetType:
-    if spec.starts_until_next:
-        return "next_occurrence"
+def _default_hour(spec: ScheduleSpec) -> DefaultWindow | UnsetType:
     if spec.excuses_waits:
         return "hour_unless_queued"
     return "hour" if spec.catch_up.is_default else UNSET

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 import fencepost.testing
-from fencepost.runner.checkpoint.ops.attempt_ops import ExtendDeadlines
+from fencepost.runner.checkpoint.ops.attempt_ops import SetDeadlines
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import plan_before_edit
@@ -158,14 +158,37 @@ async def test_show_the_console_and_the_audit_log_report_the_default():
         assert "until the next occurrence" in await browser.get("schedules/demo/payout")
 
 
-async def test_an_extension_neither_revives_a_run_nor_shortens_its_deadline():
+async def test_a_new_deadline_neither_revives_a_run_nor_lies_in_the_past():
     site = await daily(idempotent=False)
     site.live_until("01-05", work=False)
     run_id = site.record("01-05").run_id
-    for now, wanted, stored in (("09:30", "11:00", "11:00"), ("09:31", "10:30", "11:00"), ("11:00", "12:00", "11:00")):
+    for now, wanted, stored in (("09:30", "11:00", "11:00"), ("09:31", "09:30", "11:00"), ("11:00", "12:00", "11:00")):
         site.clock.now_ms = ms(f"01-05 {now}")
-        site.live.commit(ExtendDeadlines({run_id: ms(f"01-05 {wanted}"), "unknown": 1}))
+        site.live.commit(SetDeadlines({run_id: ms(f"01-05 {wanted}"), "unknown": 1}))
         assert queries.run(site.db, run_id).expires_ms == ms(f"01-05 {stored}")
+
+
+@pytest.mark.parametrize(
+    ("is_idempotent", "is_added_late", "paid"), [(False, False, [10]), (False, True, [10]), (True, False, [10, 15])]
+)
+def test_an_export_starts_no_payment_after_the_hour(monkeypatch, is_idempotent, is_added_late, paid):
+    monkeypatch.setattr("fencepost.worker.task._tasks", {})
+    monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+    hours = []
+    with fencepost.testing.Client(now=datetime(2027, 1, 4, 5, tzinfo=UTC)) as client:
+        fencepost.task("check", idempotent=True)(lambda: None)
+        fencepost.task("pay", idempotent=is_idempotent)(lambda: hours.append(client.now.hour))
+        client.put_schedule("shop/export", task="export", cron="0 6 * * *", idempotent=True)
+        client.put_schedule("shop/check", task="check", after="export", idempotent=True)
+        client.advance("2h" if is_added_late else "0s")
+        client.put_schedule("shop/pay", task="pay", after="check", idempotent=is_idempotent)
+        client.advance("3h" if is_added_late else "5h")
+        client.trigger("shop/pay")
+        client.advance("5h")
+        fencepost.task("export", idempotent=True)(lambda: None)  # until now, no worker could run it
+        client.advance("1h")
+        (export,) = (each for each in client.schedules() if each.name == "export")
+    assert (hours, export.default_window == "next_occurrence") == (paid, is_idempotent)
 
 
 def test_the_test_client_does_not_count_a_wait_behind_a_running_task():

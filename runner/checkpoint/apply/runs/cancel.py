@@ -1,11 +1,11 @@
-"""Cancels runs, and enforces and extends their start deadlines."""
+"""Cancels runs, and enforces and changes their start deadlines."""
 
 from typing import Final
 
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history, write_transition
-from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, ExtendDeadlines
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, SetDeadlines
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState
@@ -60,13 +60,17 @@ def expire_run(commit: Commit, op: CloseOp) -> OpResult:
     return OpResult("done", detail={"run_id": op.run_id, "state": status.state.value})
 
 
-def extend_deadlines(commit: Commit, op: ExtendDeadlines) -> OpResult:
-    """Store later start deadlines. Nothing is audited, because a waiting run can get one every minute."""
+def set_deadlines(commit: Commit, op: SetDeadlines) -> OpResult:
+    """Store new start deadlines. Nothing is audited, because a waiting run can get one every minute."""
     for run_id, deadline_ms in op.deadlines_ms.items():
         run = commit.cache.run(run_id)
-        if run is not None and commit.now_ms < (run.expires_ms or 0) < deadline_ms <= MAX_TIMESTAMP_MS:
-            extended = replace(run, start_deadline_ms=deadline_ms, expires_ms=deadline_ms, revision=commit.revision)
-            commit.cache.put_run(extended)
+        if (
+            run is not None
+            and commit.now_ms < min(run.expires_ms or 0, deadline_ms)
+            and deadline_ms <= MAX_TIMESTAMP_MS
+        ):
+            changed = replace(run, start_deadline_ms=deadline_ms, expires_ms=deadline_ms, revision=commit.revision)
+            commit.cache.put_run(changed)
             commit.mark_changed(f"run:{run_id}")
     return OpResult("done")
 

@@ -31,7 +31,7 @@ from fencepost.runner.management.advice.rerun.manual_period import LocalTime, Ma
 from fencepost.runner.management.advice.rerun.repeat_evidence import MAX_DEPENDANTS, is_harmful_to_repeat
 from fencepost.runner.management.advice.rerun.waiting_occurrences import find_waiting, resolve_waiting_command
 from fencepost.runner.management.forms import due_times
-from fencepost.runner.planning.late_starts import catch_up_at, may_start
+from fencepost.runner.planning.late_starts import catch_up_at, for_planning, may_start
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, max_lateness_ms
 
@@ -237,7 +237,7 @@ def _waiting_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Othe
 
 def _coming_occurrences(commit: Commit, period: ManualPeriod) -> Iterator[_Other]:
     """Yield the period's occurrences that are not planned yet: those that a catch-up would run, and the next one."""
-    db, head, root, timing = commit.tables, commit.head, period.root, period.timing
+    db, head, root, timing = commit.tables, commit.head, for_planning(commit.tables, period.root), period.timing
     if timing is None or root.spec.shadow or period.schedule.spec.shadow:
         return
     for due_ms in islice(filter(period.span.covers, _coming_times_ms(root, timing, head.now_ms)), MAX_NEARBY):

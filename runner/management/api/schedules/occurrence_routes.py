@@ -43,6 +43,7 @@ from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
 from fencepost.runner.management.forms.periods import held_ahead, with_held_periods
 from fencepost.runner.planning.due_schedules import due_after_unfreeze
+from fencepost.runner.planning.late_starts import for_planning
 from fencepost.runner.schedule_spec import Every, ServedPeriod
 
 router: Final = Router()
@@ -108,7 +109,7 @@ def list_next_occurrences(
     row, head = live_schedule(db, principal, full_name), queries.head(db)
     chains = DependencyChains(db, diagnose)
     schedules = chains.chain_of(row)
-    upstream, root = schedules[1:], schedules[-1]
+    upstream, root = schedules[1:], for_planning(db, schedules[-1])
     blocked = chains.first_blocker(schedules)
     planned_ms = planned_until_ms(root, head, blocked)
     from_ms = after_ms
@@ -150,7 +151,7 @@ def list_upcoming(
         links = chains.chain_of(row)
         blocked, served = chains.first_blocker(links), periods_to_skip(db, head, links)
         held = held_ahead(commit, row, links[-1], planned_until_ms(row, head, blocked))
-        found.append((row, blocked, describe_slot_holder(db, row), served, held))
+        found.append((for_planning(db, row), blocked, describe_slot_holder(db, row), served, held))
     return Page((form for each in found if (form := _upcoming_form(*each, head, now_ms)) is not None), None)
 
 

@@ -32,6 +32,7 @@ from fencepost.runner.management.api.status.schedule_problems import recovering_
 from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.periods import held_ahead
 from fencepost.runner.management.forms.schedules import schedule_form
+from fencepost.runner.planning.late_starts import for_planning
 from fencepost.runner.schedule_spec import FullName
 
 ROWS_PER_SLICE: Final = 50
@@ -130,6 +131,7 @@ class ScheduleList:
                 recent,
                 served=periods_to_skip(db, head, links),
                 held_until_ms=max(held, default=0),
+                starts_until_next=for_planning(db, row).spec.starts_until_next,
             )
             fields: dict[str, object] = {} if row.enabled else {"pause": self._pause_form(db, row)}
             if schedule_id in stalled:
