@@ -297,8 +297,9 @@ class RunTopic:
         return [each.number for each in items if each.work.run_id in too_late]
 
     def _send_all(self, runs: Sequence[ShowForm], answer: Answer) -> Iterator[ItemResult]:
-        # A batch passes over resolved runs, and does not redeliver.
-        singles = {run.run_id for run in runs if run.resolution or (run.endpoint and answer.outcome is None)}
+        # A batch passes over resolved runs and known repeats, and does not redeliver.
+        is_rerun = answer.outcome is None
+        singles = {run.run_id for run in runs if run.resolution or (is_rerun and (run.endpoint or _was_cleared(run)))}
         yield from (self._send_one(run, answer) for run in runs if run.run_id in singles)
         runs = [run for run in runs if run.run_id not in singles]
         # Each run was found unchanged after all these marks were read, so the latest hides no change to any of them.
@@ -319,7 +320,8 @@ class RunTopic:
                 call = RESOLVE.call(ResolveBody(run.run_id, answer.outcome))
                 return ItemResult(run_id=run.run_id, actions=client.change(call, key, answer.because).value.actions)
             if not run.endpoint:
-                body = RerunBody(run.run_id, succeeded=_is_disproved(run), current=answer.current, mark=mark)
+                overrides = _is_disproved(run) or _was_cleared(run)
+                body = RerunBody(run.run_id, succeeded=overrides, current=answer.current, mark=mark)
                 client.change(RERUN.call(body), key, answer.because)
                 return ItemResult(run_id=run.run_id)
             left = client.change(REDELIVER.call(RedeliverBody(run.run_id, mark=mark)), key, answer.because).value.left
@@ -374,6 +376,11 @@ def _is_disproved(run: ShowForm) -> bool:
     if not run.resolution or run.resolution.contradiction not in {"failed", "not_started"}:
         return False
     return all(each.state == "Failed" or each.permit is None for each in run.attempts[:-1])
+
+
+def _was_cleared(run: ShowForm) -> bool:
+    """Return whether its rerun follows the answer that a dependant's manual run did none of the work."""
+    return run.repeats == "dependant" and bool(doubted_dependants(run.reasons or ()))
 
 
 def _describe_settled(run: ShowForm) -> str:

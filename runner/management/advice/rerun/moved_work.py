@@ -17,7 +17,6 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.management.advice.rerun.known_repeats import Repeat
 from fencepost.runner.management.advice.rerun.manual_params import has_default_params
 from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod, read_timing
-from fencepost.runner.management.advice.rerun.repeat_evidence import down_chain
 from fencepost.runner.owner.local_times import occurrence_offset_s
 
 _MAX_FORMER: Final = 10
@@ -27,15 +26,17 @@ _MAX_FORMER: Final = 10
 def find_repeats_of_moved_work(
     db: sqlite3.Connection, schedule: Schedule, times_ms: Sequence[int], visible: Collection[str] | None
 ) -> dict[int, Repeat]:
-    """Return by time what a backfill would repeat, also through a dependant. `visible` is None for all namespaces."""
+    """Return by time what a backfill would repeat. `visible` is None for all namespaces.
+
+    Its moved dependants are held back by `tables.dependants.predecessors`.
+    """
     repeats = dict[int, Repeat]()
-    for link in down_chain(db, schedule.schedule_id):
-        for former in _former_schedules(db, link, visible):
-            manual = [ManualPeriod(db, former, run) for run in _manual_runs(db, former)]
-            for at_ms in times_ms:
-                stand_ins = (each.run for each in manual if each.may_do_work_at(at_ms))
-                if run := _find_scheduled_run(db, link, former, at_ms) or next(stand_ins, None):
-                    repeats.setdefault(at_ms, Repeat(run.run_id, run, is_before_move=True))
+    for former in _former_schedules(db, schedule, visible):
+        manual = [ManualPeriod(db, former, run) for run in _manual_runs(db, former)]
+        for at_ms in times_ms:
+            stand_ins = (each.run for each in manual if each.may_do_work_at(at_ms))
+            if run := _find_scheduled_run(db, schedule, former, at_ms) or next(stand_ins, None):
+                repeats[at_ms] = Repeat(run.run_id, run, is_before_move=True)
     return repeats
 
 

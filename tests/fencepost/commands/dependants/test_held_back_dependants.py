@@ -122,7 +122,7 @@ def test_a_tenant_that_is_paused_holds_back_only_until_it_is_enabled(site):
 
 
 def moved(namespace):
-    return [hourly(f"{namespace}/load"), hourly(f"{namespace}/report", after="load")]
+    return [hourly(f"{namespace}/load", idempotent=True), hourly(f"{namespace}/report", after="load")]
 
 
 def delete_and_create(site):

@@ -71,7 +71,7 @@ class Shop:
         self.go_to(day, 23)
         return sorted(self.paid)
 
-    def cli(self, line):
+    def cli(self, line, code=Exit.DONE):
         def send(method, target, body, headers):
             return self.client._send(SimpleNamespace(method=method, target=target, body=body, headers=headers))
 
@@ -84,7 +84,7 @@ class Shop:
             now_ms=lambda: round(self.client.now.timestamp() * 1000),
         )
         arguments = parser().parse_words(shlex.split(line.removeprefix("fencepost ")))
-        assert arguments.do(arguments, shell) is Exit.DONE, printed
+        assert arguments.do(arguments, shell) is code, printed
         return "\n".join(printed)
 
     def paste(self, printed, verbs="cancel|rerun|backfill|resolve|disable"):
@@ -296,7 +296,7 @@ def test_a_bulk_rerun_passes_over_a_run_that_never_started_if_a_manual_run_has_m
     shop.cli(f"cancel {waiting.run_id}")
     shop.cli("trigger shop/pay")
     shop.go_to(0, 2)
-    assert "--may-have-run" in shop.cli("rerun --namespace shop --state Cancelled")
+    assert "--succeeded" in shop.cli("rerun --namespace shop --state Cancelled --may-have-run", Exit.REFUSED)
     shop.go_to(0, 3)
     assert shop.paid == [0]
 

@@ -191,8 +191,11 @@ async def test_the_rerun_of_a_manual_run_is_outdated_when_an_occurrence_pays(how
     else:
         await do(site, f"resolve {earlier} --done --because checked")
     await assert_refused(site, command, "a scheduled run of demo/payout has succeeded")
-    (fresh,) = [each for each in await printed(site) if manual in each]
-    await do(site, fresh)
+    fresh = [each for each in await printed(site) if manual in each]
+    if how == "earlier occurrence":  # it has the manual run's period
+        assert fresh == []
+        fresh = [f"rerun {manual} --succeeded"]
+    await do(site, *fresh)
     assert pending(site) == [manual]
 
 
@@ -401,7 +404,11 @@ async def test_a_bulk_rerun_passes_over_changed_runs_and_counts_them():
 
 async def test_a_bulk_rerun_of_manual_runs_does_not_outdate_itself_but_does_outdate_a_second_paste():
     site = await site_with()
-    first, *rest = [site.fail(await trigger(site)) for _ in range(3)]
+    run_ids = []
+    for _ in range(3):  # each in a period of its own
+        site.clock.now_ms += DAY_MS
+        run_ids.append(site.fail(await trigger(site)))
+    first, *rest = run_ids
     command, key = await bulk_command(site), site.key()
     batch = {"run_ids": [first], "mark": command.split()[-1], "may_have_run": True}
     await site.voter.ask("POST", "/v1/rerun/batch", batch, key=key)  # the command is interrupted here

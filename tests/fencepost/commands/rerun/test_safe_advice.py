@@ -175,9 +175,9 @@ async def test_a_trigger_that_was_skipped_during_the_days_run():
     site.clock.now_ms += 1_000
     assert (await site.cli("trigger demo/payout")).code is Exit.REFUSED
     site.finish(running, succeeded=True)
-    found = await advice(site)
-    assert (found.caution.startswith("A scheduled run succeeded at"), found.may_have_run) == (True, True)
-    assert await bank.paste(found.command) == {0: 2}
+    ((skipped,),) = site.db.execute("SELECT run_id FROM runs WHERE trigger_id IS NOT NULL")
+    assert (await site.get(f"/v1/runs/{skipped}"))["repeats"] == "manual_run"
+    assert ((await site.cli(f"rerun {skipped}")).code, site.work()) == (Exit.REFUSED, [])
 
 
 @pytest.mark.parametrize("is_daily", [True, False])
