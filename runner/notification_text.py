@@ -103,6 +103,9 @@ _ENDINGS: Final = {
     "superseded": "Superseded: {}. A later alert covers it.",
 }
 """By `Ending`."""
+_PAUSE_CONTINUES: Final = (
+    "Cleared: {}. The pause has an end now, or stops no required work, but the schedule is still paused."
+)
 _CONSOLE_PAGES: Final = {
     **dict.fromkeys(("missed", "overdue"), "schedules/{}"),
     **dict.fromkeys(("endpoint_off", "endpoint_failing", "endpoint_recovered"), "deliveries"),
@@ -341,7 +344,9 @@ def _condition_text(event: NotificationEvent) -> tuple[str, str]:
         about = paged_names or "/".join(filter(None, (event.namespace, subject)))
         what = title_of(name) + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
         counts = f" Of its subjects: {event.detail.text}." if event.detail and event.detail.text else ""
-        text = _ENDINGS[_ending(event) or "resolved"].format(what) + counts
+        ending = _ending(event) or "resolved"
+        template = _PAUSE_CONTINUES if (name, ending) == ("pause_overdue", "paused") else _ENDINGS[ending]
+        text = template.format(what) + counts
     else:
         text = f"{event.detail.severity.capitalize()}: {event.detail.text}"
     text = text.replace("://", ":\N{ZERO WIDTH SPACE}//")  # a worker chooses the name of its host

@@ -92,7 +92,8 @@ def parse_time_ms(text: str, option: str) -> int:
     """
     at_ms = parse_utc_ms(text)
     if at_ms is None:
-        raise InputError(f"{option} {quoted(text)} is not a valid timestamp; write 2026-03-29T01:00:00Z")
+        date = "a date such as 2026-03-29, or " if option in {"--from", "--to"} else ""
+        raise InputError(f"{option} {quoted(text)} is not a valid timestamp; write {date}2026-03-29T01:00:00Z")
     return at_ms
 
 

@@ -191,9 +191,10 @@ class Fleet:
         allowed = [each for each in capable if each.may_allow(user)]
         if user is not None and not allowed:
             fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
-            if user == UNPRIVILEGED:
-                fix = "it needs a worker of 0.13.0 or later that is not root or has `default_user`; to allow root, remove command.user"
             name = printable(user)
+            if user == UNPRIVILEGED:
+                name = user
+                fix = "it needs a worker of 0.13.0 or later that is not root or has `default_user`; to allow root, remove command.user"
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
         undrained = self._undrained(allowed)
         if not undrained:

@@ -51,7 +51,9 @@ _MYSQL_PROGRAM: Final = re.compile(r"\b(?:mysql|mariadb)")
 _GAP: Final = r"[\s\0]"
 _COMMAND: Final = r"""(?: \0[^\0]*+ | '[^']*+' | "[^"]*+" | \\. | [^;&|\n] )*+"""
 _CURL: Final = rf"\bcurl\b {_COMMAND}"
-_USER: Final = rf"(?<={_GAP}) (?: -[a-zA-Z]{{0,8}}?[uU] {_GAP}*+ | --(?:proxy-)?user (?: = | {_GAP}++ ) )"
+_USER: Final = rf"""(?<={_GAP}) (?: -(?: [a-zA-Z]{{0,8}}?[uU] | [fksSLv]*+E ) {_GAP}*+
+                                 | --(?:proxy-)?(?: user | cert ) (?: = | {_GAP}++ ) )"""
+"""An option of curl whose value is a user or a certificate file, and may have a password after a colon."""
 _WORD: Final = r"""(?: '[^'\0]++' | "[^"\0]++" | \\. | [^\s\0;&|'"] )++"""
 _ARGUMENT: Final = rf"(?: (?<=\0) | (?<=\0-p) ) [^\0]++ | {_WORD}"
 _HEADER: Final = r"""(?i: \bauthorization: (?: \ ++ [a-z]++ | bearer | basic | token ) \ ++
@@ -67,6 +69,8 @@ _IN_ARGUMENTS: Final = tuple(
         ("PASSWORD", _CURL, rf"""{_USER} \\?['"] [^:'"\0]*+ :""", r"""[^'"\0]+ (?<!\\)"""),
         ("PASSWORD", _CURL, rf"""{_USER} (?!\+) [^:\s\0'"]*+ :""", _WORD),  # not `date -u +%H:%M`
         ("TOKEN", _CURL, rf"""{_USER} ['"]?""", rf"""[\w-]++ (?= : ['"]? (?: {_GAP} | $ ) )"""),  # `-u KEY:`
+        ("TOKEN", _CURL, rf"{_GAP} --oauth2-bearer (?: = | {_GAP}++ )", _ARGUMENT),
+        ("PASSWORD", _CURL, rf"{_GAP} --(?:proxy-)?(?: pass | tlspassword ) {_GAP}++", _ARGUMENT),
         ("TOKEN", r".+", _HEADER, r"""[^\s\0'"\\]++"""),
         ("SSHPASS", r".+", rf"\bsshpass (?: {_GAP}++ -v )? {_GAP}++ -p {_GAP}*+", _ARGUMENT),
         ("REDISCLI_AUTH", rf"\bredis-cli\b {_COMMAND}", rf"{_GAP} (?: -a | --pass ) {_GAP}++", _ARGUMENT),

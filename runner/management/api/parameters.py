@@ -132,9 +132,8 @@ def parse_timestamp(text: str, name: str) -> int:
     """Parse a timestamp to Unix milliseconds, or raise a 400 about the field `name`. The default zone is UTC."""
     at_ms = parse_utc_ms(text)
     if at_ms is None:
-        raise bad_request(
-            f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {TIMESTAMP_HINT}."
-        )
+        hint = f"{TIMESTAMP_HINT}, or a date such as 2026-12-01" if name in {"from", "to"} else TIMESTAMP_HINT
+        raise bad_request(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {hint}.")
     return at_ms
 
 

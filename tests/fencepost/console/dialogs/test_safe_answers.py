@@ -319,3 +319,12 @@ async def test_a_stuck_cancellation_lists_the_healthy_jobs_of_its_worker_and_off
         assert steps.index("2 healthy jobs") < steps.index("has exited")
         assert ("refund-1" in steps, "refund-2" in steps) == (True, True)
         assert "Drain w1?" in await press(site, text, "Drain")
+
+
+@pytest.mark.parametrize("action", ["backfill", "resolve-range"])
+async def test_a_range_dialog_keeps_a_date_without_a_time(action):
+    work = await site_with(schedule())
+    async with console((work.voter, work.follower)) as browser:
+        await browser.sign_in()
+        form = await browser.get(f"act/{action}?schedule=demo/payout&from=2026-01-01&to=2026-01-02&in=UTC&edit=1")
+    assert re.findall(r'<input type="text" name="(?:from|to)" value="(.*?)"', form) == ["2026-01-01", "2026-01-02"]

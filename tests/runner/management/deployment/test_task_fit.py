@@ -12,7 +12,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.engine.python_tasks.signature import BadArguments, signatures
-from fencepost.worker.protocol import Accept, TaskTarget
+from fencepost.worker.protocol import Accept, CommandTarget, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.live_management import LiveOwner, change, live_cluster, trigger_and_admit
 from tests.support.management import TENANT, decoded
@@ -231,3 +231,9 @@ def test_a_worker_that_has_the_task_but_accepts_no_work_is_named():
     fleet = Fleet([contact("w1", tasks={"close": CLOSE}, slots=0)])
     problem = fleet.diagnose(TaskTarget("close", {"month": "last"}), "default", "demo")
     assert problem.message == "the workers that have the task close accept no work: w1"
+
+
+def test_the_unprivileged_user_is_named_as_it_is_written():
+    fleet = Fleet([contact("w1", users=frozenset())])
+    problem = fleet.diagnose(CommandTarget(argv=("true",), user="@unprivileged"), "default", "demo")
+    assert (problem.cause, problem.subject) == ("user", "@unprivileged")
