@@ -44,8 +44,7 @@ class Bank:
         self.confirmed, self.unconfirmed = set(), set()
 
     async def run_manually(self, result, name="payout"):
-        # On the day itself, a manual run would leave no command to offer.
-        self.site.clock.now_ms = max(self.site.clock.now_ms, self.site.start_ms + DAY_MS) + 60_000
+        self.site.clock.now_ms += 60_000
         run_id = (await self.site.named("/v1/trigger", name))["run_id"]
         if result == "succeeds":
             self.confirmed.add(self.site.succeed(run_id))
@@ -108,6 +107,8 @@ async def test_every_view_names_or_counts_each_run_that_paid(seed):
     weights = [rng.random() ** 2 for _ in results]
     history = ["succeeds", *rng.choices(results, weights, k=rng.choice([1, 4, 8, 20]))]
     rng.shuffle(history)
+    # On the day itself, a manual run would leave no command to offer.
+    site.clock.now_ms = max(site.clock.now_ms, site.start_ms + DAY_MS)
     for result in history:
         await bank.run_manually(result, rng.choice(["payout", "payout", "bonus"]))
     if rng.random() < 0.3:
@@ -183,6 +184,7 @@ async def test_the_attestation_of_a_host_names_the_run_that_paid_before_its_bulk
 async def test_a_long_page_keeps_its_commands_and_counts_the_reasons_that_it_drops():
     site = await site_with(daily())
     run_id = site.fail(site.due(DUE))
+    site.clock.now_ms = site.start_ms + DAY_MS  # so that the manual runs leave a command to offer
     bank = Bank(site)
     for _ in range(7):
         await bank.run_manually("succeeds")
