@@ -438,6 +438,50 @@ class Moves(Struct, frozen=True, omit_defaults=True):
         return max(*limits_ms, *self.carried)
 
 
+class Times(Struct, frozen=True, omit_defaults=True):
+    """The keys that give a schedule its times, and the span in which they apply.
+
+    Attributes:
+        offsets: as in `Schedule.zone_offsets`.
+        after_ms: its occurrences follow this time, up to and including `until_ms`.
+    """
+
+    trigger: TriggerSpec
+    timezone: str
+    anchor_ms: int
+    after_ms: int
+    until_ms: int
+    dst_gap: Literal["next", "skip"] = "next"
+    dst_fold: Literal["first", "last", "both"] = "first"
+    offsets: str | None = None
+
+
+class Splice(Struct, frozen=True, cache_hash=True):
+    """Joins a schedule's former times to those of its definition. See runner/planning/DESIGN.md.
+
+    Attributes:
+        former: oldest first, and never empty.
+        after_ms: the definition's own occurrences follow this time.
+        edited_ms: when the last change of times was applied.
+        cutover_ms: from then on, the former times make no difference.
+    """
+
+    former: tuple[Times, ...]
+    after_ms: int
+    edited_ms: int
+    cutover_ms: int
+
+    @property
+    def since_ms(self) -> int:
+        """The time after which it knows the schedule's occurrences."""
+        return min(self.former[0].after_ms, self.former[0].until_ms)
+
+    @property
+    def until_ms(self) -> int:
+        """The time up to which the former time zones apply."""
+        return self.former[-1].until_ms
+
+
 WorkResult = Literal["unfinished", "succeeded", "resolved_done", "outstanding", "closed"]
 """What became of a period's work. `closed` is any end without success that needs nobody."""
 
@@ -524,6 +568,14 @@ def at_times(trigger: TriggerSpec) -> tuple[int, ...]:
     if type(trigger) is AnyOf:
         return tuple(chain.from_iterable(map(at_times, trigger.triggers)))
     return trigger.instants_ms if type(trigger) is At else ()
+
+
+def recurring_part(trigger: TriggerSpec) -> TriggerSpec:
+    """Return a trigger without the `at` times beside its recurring parts. Those are further runs, in no period."""
+    parts = tuple(each for each in trigger.triggers if type(each) is not At) if type(trigger) is AnyOf else ()
+    if not parts:
+        return trigger
+    return parts[0] if len(parts) == 1 else AnyOf(parts)
 
 
 def max_lateness_ms(spec: ScheduleSpec) -> int:

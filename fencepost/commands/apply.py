@@ -59,6 +59,8 @@ def register(commands: Commands) -> None:
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
     description = "apply although it would repeat work that is not idempotent, or lose required work without a record"
     apply.add_argument("--force", action="store_true", help=description)
+    description = "make new times take effect at once, even if that repeats or leaves out a period"
+    apply.add_argument("--immediately", action="store_true", help=description)
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:
@@ -104,7 +106,7 @@ def _source_options(arguments: Namespace, shell: Shell) -> dict[str, str | int |
 
 def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
     """Send the definitions with their source. The cluster prunes in the same change."""
-    options = _source_options(arguments, shell) | {"strict": arguments.strict}
+    options = _source_options(arguments, shell) | {"strict": arguments.strict, "immediately": arguments.immediately}
     preview = api.preview_apply(body, force=arguments.force).with_query(**options)
     if zoneless := find_zoneless(_decode_definitions(body), arguments.file) if arguments.tasks else None:
         _refuse_new(zoneless, shell.client.read(preview, key).value)

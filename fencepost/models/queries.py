@@ -418,6 +418,8 @@ class ApplyQuery(Struct, kw_only=True):
         namespaces: Further namespaces to prune, separated by commas.
         max_deletions: Refuse the request with `unconfirmed_deletions` if it would prune more definitions.
         strict: Refuse the request with the code `strict` if it has any `cautions`.
+        immediately: Make new times, and those that are waiting for a cutover, take effect at once. That can repeat a
+            period or leave one out, which a warning names.
     """
 
     dry_run: bool = False
@@ -430,6 +432,7 @@ class ApplyQuery(Struct, kw_only=True):
     namespaces: Text | None = None
     max_deletions: Offset | None = None
     strict: bool = False
+    immediately: bool = False
 
 
 LIST_WORKERS: Final = ReadRoute("/v1/workers", NoQuery, WorkersForm)

@@ -8,20 +8,25 @@ from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, DateRange, Exclu
 from fencepost.runner.calendar.jitter import start_ms
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.timing import BusinessDays, Timing, next_occurrence
-from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
+from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec, Splice
 
 _dst_policy = cache(DstPolicy)
 
 
 def timing_of(
-    spec: ScheduleSpec, anchor_ms: int, defined_ms: int | None = None, *, offsets: str | None = None
+    spec: ScheduleSpec,
+    anchor_ms: int,
+    defined_ms: int | None = None,
+    *,
+    offsets: str | None = None,
+    splice: Splice | None = None,
 ) -> Timing:
     """Collect what determines a schedule's occurrences: trigger, zone, DST policy, parsed exclusions and bounds.
 
     Args:
         anchor_ms: the time from which `every` counts.
         defined_ms: when this definition took effect; may be None if no earlier time will be queried.
-        offsets: `Schedule.zone_offsets`. Always pass it for a stored schedule.
+        offsets: `Schedule.zone_offsets`. A stored schedule needs this and its `splice`; see `planning.calendars`.
 
     Raises:
         BadExpression: an exclusion is invalid.
@@ -41,6 +46,7 @@ def timing_of(
         defined_ms,
         decode_pin(spec.timezone, offsets),
         shift,
+        splice,
     )
 
 

@@ -57,7 +57,7 @@ class DueTwice(NamedTuple):
 
 def day_of(timing: Timing, at_ms: int) -> date:
     """Return the date that a calendar's occurrence gives its job."""
-    return local_date(at_ms, offset_s(timing.zone, at_ms // 1000))
+    return local_date(at_ms, offset_s(timing.in_force(at_ms).zone, at_ms // 1000))
 
 
 def find_due_twice(timing: Timing, per: Per, after_ms: int) -> Generator[None, object, DueTwice | None]:

@@ -4,15 +4,15 @@ import math
 from bisect import bisect_right
 from datetime import tzinfo
 from functools import lru_cache
-from itertools import accumulate
+from itertools import accumulate, takewhile
 
 from fencepost.models.shift import MAX_MOVE_DAYS
 from fencepost.runner.calendar.cron.expression import parse
 from fencepost.runner.calendar.cron.fire_times import offset_periods, offset_s, steady_offset_s
 from fencepost.runner.calendar.cron.wall import DAY_S, wall_times
 from fencepost.runner.calendar.exclusions import Exclusions
-from fencepost.runner.calendar.timing import BusinessDays, Timing
-from fencepost.runner.schedule_spec import AnyOf, Cron
+from fencepost.runner.calendar.timing import BusinessDays, Timing, occurrences
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, AnyOf, Cron
 
 
 def moved_ms(timing: Timing, at_ms: int) -> int | None:
@@ -31,27 +31,36 @@ def moved_ms(timing: Timing, at_ms: int) -> int | None:
         return None
     if moved_day == day:
         return at_ms
+    timing = timing.in_force(at_ms)
     wall_s = moved_day * DAY_S + _intended_wall_s(timing, at_ms // 1000) % DAY_S
     return _utc_s(timing.zone, wall_s, is_last_pass=timing.policy.fold == "last") * 1000 + at_ms % 1000
+
+
+def moved_by(timing: Timing, after_ms: int, due_ms: int) -> list[int]:
+    """Return the nominal times after `after_ms` that move back to `due_ms` or earlier."""
+    if timing.shift is None or timing.shift.to == "next":
+        return []
+    found_ms = []
+    for each in takewhile(lambda each: each.at_ms <= due_ms + MAX_MOVE_MS, occurrences(timing, after_ms)):
+        to_ms = moved_ms(timing, each.at_ms)
+        if (to_ms or each.at_ms) <= due_ms:
+            found_ms.append(each.at_ms)
+        elif to_ms is not None and to_ms > due_ms + 2 * DAY_S * 1000:
+            break  # no later occurrence moves to an earlier date
+    return found_ms
 
 
 def local_day(timing: Timing, at_ms: int) -> int:
     """Return the local date of a time, in days since 1970-01-01."""
     at_s = at_ms // 1000
-    return (at_s + offset_s(timing.zone, at_s)) // DAY_S
+    return (at_s + offset_s(timing.in_force(at_ms).zone, at_s)) // DAY_S
 
 
 def is_excluded(timing: Timing, at_ms: int) -> bool:
     """Return whether `exclude` covers a time, with or without `shift`."""
     at_s = at_ms // 1000
     exclusions = timing.exclusions if timing.shift is None else timing.shift.closed
-    return exclusions.covering(at_s + offset_s(timing.zone, at_s)) is not None
-
-
-def end_of_day_ms(timing: Timing, day: int) -> int:
-    """Return the last millisecond of a `local_day`."""
-    midnight_s = (day + 1) * DAY_S
-    return _utc_s(timing.zone, midnight_s, is_last_pass=False) * 1000 - 1
+    return exclusions.covering(at_s + offset_s(timing.in_force(at_ms).zone, at_s)) is not None
 
 
 @lru_cache(maxsize=256)

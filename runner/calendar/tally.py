@@ -3,14 +3,14 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import tzinfo
-from itertools import pairwise, takewhile
+from itertools import chain, pairwise, takewhile
 
 from fencepost.runner.calendar.cron.expression import Expression, parse
 from fencepost.runner.calendar.cron.fire_times import FIRST_S, LAST_S, OffsetPeriod, offset_periods, steady_offset_s
 from fencepost.runner.calendar.cron.wall import DAY_S, count_wall_times
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
-from fencepost.runner.calendar.timing import Skip, Timing, occurrences
-from fencepost.runner.schedule_spec import Cron, Every
+from fencepost.runner.calendar.timing import Skip, Timing, is_spliced_after, occurrences, pieces
+from fencepost.runner.schedule_spec import AnyOf, Cron, Every
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +47,12 @@ def unmerged_tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[T
     A range covers at most a day, except for `every` without exclusions. Occurrences of multiple triggers, and of
     fixed-time jobs near a clock change, are yielded one by one.
     """
+    if is_spliced_after(timing, after_ms) and not isinstance(timing.trigger, AnyOf):
+        return chain.from_iterable(_plain_tallies(each, after_ms, until_ms) for each in pieces(timing, after_ms))
+    return _plain_tallies(timing, after_ms, until_ms)
+
+
+def _plain_tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
     tz, trigger = timing.zone, timing.trigger
     after_ms = after_ms if timing.start_ms is None else max(after_ms, timing.start_ms - 1)
     until_ms = until_ms if timing.end_ms is None else min(until_ms, timing.end_ms)

@@ -24,9 +24,22 @@ from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
 from fencepost.runner.calendar.errors import BadExpression, Key
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions
 from fencepost.runner.calendar.local_clock import format_local_time, format_wall_time, is_in_fold, is_second_pass
-from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
+from fencepost.runner.calendar.pinned_zone import Pin, decode_pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnEvents, TriggerSpec
+from fencepost.runner.schedule_spec import (
+    After,
+    AnyOf,
+    At,
+    Cron,
+    Every,
+    Manual,
+    OnEvents,
+    Splice,
+    Times,
+    TriggerSpec,
+    at_times,
+    recurring_part,
+)
 
 MAX_SKIPS: Final = 150
 """The number of skips after which `next_run` gives up. An excluded interval of any length counts as a few."""
@@ -54,6 +67,7 @@ class Timing(Struct, frozen=True):
         defined_ms: when the definition took effect. If it has multiple triggers, the recurring ones start after this.
         pin: the UTC offsets stored with the schedule; None to use the installed tzdata.
         shift: how `shifting` moves the occurrences. It then has the exclusions, and `occurrences` skips no date.
+        splice: the former times of a stored schedule. The exclusions, bounds and `shift` apply to those too.
     """
 
     trigger: TriggerSpec
@@ -66,6 +80,7 @@ class Timing(Struct, frozen=True):
     defined_ms: int | None = None
     pin: Pin | None = None
     shift: BusinessDays | None = None
+    splice: Splice | None = None
 
     @property
     def zone(self) -> tzinfo:
@@ -75,6 +90,12 @@ class Timing(Struct, frozen=True):
     def is_within_end(self, at_ms: int) -> bool:
         """Return whether a time is at or before the schedule's end."""
         return self.end_ms is None or at_ms <= self.end_ms
+
+    def in_force(self, at_ms: int) -> Timing:
+        """Return the timing whose trigger, zone and DST policy apply to a time."""
+        if self.splice is None or not self.splice.since_ms < at_ms <= self.splice.until_ms:
+            return self
+        return with_times(self, next(each for each in self.splice.former if at_ms <= each.until_ms))
 
 
 class Occurrence(Struct, frozen=True, gc=False):
@@ -91,6 +112,52 @@ class Occurrence(Struct, frozen=True, gc=False):
     skipped: Skip | None = None
 
 
+def with_times(timing: Timing, times: Times) -> Timing:
+    """Return a timing with another trigger, zone and DST policy, and without a splice."""
+    return replace(
+        timing,
+        trigger=times.trigger,
+        timezone=times.timezone,
+        anchor_ms=times.anchor_ms,
+        policy=DstPolicy(times.dst_gap, times.dst_fold),
+        pin=decode_pin(times.timezone, times.offsets),
+        defined_ms=None,
+        splice=None,
+    )
+
+
+def is_spliced_after(timing: Timing, after_ms: int) -> bool:
+    """Return whether former times affect the occurrences after a time."""
+    return timing.splice is not None and after_ms < timing.splice.after_ms
+
+
+def pieces(timing: Timing, after_ms: int) -> Iterator[Timing]:
+    """Split a spliced timing into plain ones with bounds, leaving out those that end by `after_ms`.
+
+    They are in order, except that `at` times beside a recurring trigger overlap the others. Those wait for no cutover.
+    """
+    splice, own = timing.splice, replace(timing, splice=None)
+    assert splice is not None, "the caller asks `is_spliced_after`"
+    listed_ms = sorted(set(at_times(timing.trigger)))
+    listed = At(tuple(listed_ms)) if listed_ms and recurring_part(timing.trigger) != timing.trigger else None
+    # A past `at` takes the watermark back. No other occurrence must become due for that.
+    held_ms = (timing.defined_ms or 0) if listed_ms else 0
+    spans: list[tuple[Timing, int, int | None]] = [(own, after_ms, splice.since_ms)]
+    until_ms = splice.since_ms
+    for times in splice.former:
+        if times.until_ms > after_ms:
+            former = with_times(timing, times)
+            spans.append((former, max(times.after_ms, held_ms), times.until_ms))
+            spans += [(replace(former, trigger=listed), until_ms, times.until_ms)] if listed else []
+        until_ms = times.until_ms
+    spans += [(replace(own, trigger=listed), until_ms, splice.after_ms)] if listed else []
+    for piece, from_ms, to_ms in (*spans, (own, splice.after_ms, None)):
+        start_ms = max(from_ms + 1, after_ms + 1, timing.start_ms or 0)
+        end_ms = timing.end_ms if to_ms is None or not timing.is_within_end(to_ms) else to_ms
+        if end_ms is None or start_ms <= end_ms:
+            yield replace(piece, start_ms=start_ms, end_ms=end_ms)
+
+
 def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     """Yield the occurrences after a time, including skipped ones, strictly ascending.
 
@@ -99,6 +166,9 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     Raises:
         BadExpression: the timing is invalid. For a stored schedule, this means that tzdata changed since it was applied.
     """
+    if is_spliced_after(timing, after_ms):
+        yield from _merged(occurrences(piece, after_ms) for piece in pieces(timing, after_ms))
+        return
     tz = timing.zone
     excluding = bool(timing.exclusions.dates or timing.exclusions.week)
     if timing.start_ms is not None:
@@ -124,6 +194,9 @@ def next_occurrence(timing: Timing, after_ms: int) -> Occurrence | None:
 
 def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
     """Return the first occurrence after `after_ms` that is not skipped; None if none is within `MAX_SKIPS` skips."""
+    if is_spliced_after(timing, after_ms):
+        firsts = (next_run(piece, after_ms) for piece in pieces(timing, after_ms))
+        return min(filter(None, firsts), key=_at_ms, default=None)
     tz, skips_left, excluded_ms = timing.zone, MAX_SKIPS, after_ms
     while skips_left > 0:
         for found in occurrences(timing, max(after_ms, excluded_ms)):
@@ -137,6 +210,22 @@ def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
         else:
             return None
     return None
+
+
+def last_run_ms(timing: Timing, after_ms: int, until_ms: int) -> int | None:
+    """Return the latest time in `(after_ms, until_ms]` that is not skipped, or None."""
+    last_ms = None
+    probe_ms = after_ms
+    # Calendars only iterate forward. Each probe of the middle is followed by one that can end the search.
+    while after_ms < until_ms:
+        found = next_run(timing, probe_ms)
+        is_middle = probe_ms > after_ms
+        if found is not None and found.at_ms <= until_ms:
+            after_ms = last_ms = found.at_ms
+        else:
+            until_ms = probe_ms
+        probe_ms = after_ms if is_middle else (after_ms + until_ms) // 2
+    return last_ms
 
 
 def check_timing(timing: Timing, now_ms: int) -> None:
@@ -181,7 +270,8 @@ def _check_bounds(timing: Timing) -> None:
 
 def describe_rule(timing: Timing, occurrence: Occurrence) -> str | None:
     """Describe the DST or exclusion rule that applied to an occurrence, if any."""
-    tz, at_ms = timing.zone, occurrence.at_ms
+    at_ms = occurrence.at_ms
+    tz = timing.in_force(at_ms).zone
     match occurrence.rule:
         case "gap":
             before_s = at_ms // 1000 + offset_s(tz, at_ms // 1000 - 1)
@@ -207,9 +297,7 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
     if isinstance(trigger, AnyOf):
         later_ms = after_ms if timing.defined_ms is None else max(after_ms, timing.defined_ms)
         froms = ((part, after_ms if isinstance(part, At) else later_ms) for part in trigger.triggers)
-        parts = (_trigger_occurrences(timing, part, tz, from_ms) for part, from_ms in froms)
-        for _, same in groupby(merge(*parts, key=_at_ms), key=_at_ms):
-            yield min(same, key=lambda each: each.skipped is not None)  # skipped only if every trigger skips it
+        yield from _merged(_trigger_occurrences(timing, part, tz, from_ms) for part, from_ms in froms)
         return
     if isinstance(trigger, Cron):
         for fire_time in cron_fire_times(parse(trigger.expression), tz, after_ms // 1000, timing.policy):
@@ -222,6 +310,12 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
         return
     if not isinstance(trigger, After | Manual | OnEvents):  # these fire on events, not at times
         yield from map(Occurrence, _absolute_times(trigger, timing.anchor_ms, after_ms))
+
+
+def _merged(parts: Iterable[Iterator[Occurrence]]) -> Iterator[Occurrence]:
+    """Merge ascending occurrences without duplicates. A time is skipped only if every part skips it."""
+    for _, same in groupby(merge(*parts, key=_at_ms), key=_at_ms):
+        yield min(same, key=lambda each: each.skipped is not None)
 
 
 def _absolute_times(trigger: Every | At, anchor_ms: int, after_ms: int) -> Iterable[int]:

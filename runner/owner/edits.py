@@ -22,6 +22,7 @@ def edited_schedules(op: Op) -> frozenset[tuple[str, str]]:
 def changed_rows(op: Op, rows: Mapping[tuple[str, str], Schedule]) -> Iterator[Schedule]:
     """Yield the stored schedules that an edit changes, in order of name. Others need no catch-up first."""
     specs = {(spec.namespace, spec.name): spec for spec in op.schedules} if isinstance(op, Apply) else {}
+    cutovers = op.cutovers if isinstance(op, Apply) else {}
     for name in sorted(edited_schedules(op) & rows.keys()):
         row = rows[name]
         is_noop = (
@@ -29,7 +30,7 @@ def changed_rows(op: Op, rows: Mapping[tuple[str, str], Schedule]) -> Iterator[S
             if isinstance(op, SetEnabled)
             else name in specs and not changed_keys(row.spec, specs[name], ordered=True)
         )
-        if not is_noop:
+        if not is_noop or row.spec.qualified_name in cutovers:
             yield row
 
 

@@ -135,11 +135,13 @@ class _Search:
         """Yield the definitions from the run's time until its creation. There is at least one."""
         # An occurrence at the very time of an edit is planned before it, whereas a manual run follows it.
         since_ms = self._at_ms + 1 if self._is_manual else self._at_ms
+        splice = None if self._is_manual else schedule.splice
+        is_known = splice is not None and splice.since_ms < self._at_ms  # no later definition has times there
         for period in former_periods(schedule):
             if period.until_ms < since_ms:
                 continue
             yield period
-            if period.until_ms > self._created_ms:
+            if is_known or period.until_ms > self._created_ms:
                 return
         yield current_period(schedule, coverage.upstream_of(self._db, schedule), MAX_TIMESTAMP_MS)
 

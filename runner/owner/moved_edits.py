@@ -61,5 +61,6 @@ def _replan_apply(op: Apply, rows: Mapping[FullName, Schedule], head: Head, now_
             stored = None  # the schedule of this name takes another
         if not spec.shift and (stored is None or not stored.is_shifted):
             continue
-        if stored is None or stored.deleted_ms is not None or changed_keys(stored.spec, spec, ordered=True):
-            yield replan(stored, spec, head, now_ms)
+        cutover = op.cutovers.get(spec.qualified_name)
+        if stored is None or stored.deleted_ms is not None or cutover or changed_keys(stored.spec, spec, ordered=True):
+            yield replan(stored, spec, head, now_ms, cutover)

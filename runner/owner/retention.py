@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from fencepost.runner.calendar import BadExpression, timing_of
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.periods import Unit, period_in, unit_of
 from fencepost.runner.checkpoint.apply.runs.expired import expired_history, is_tombstone_expired
 from fencepost.runner.checkpoint.ops import VERSION, Op
@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
+from fencepost.runner.planning.calendars import whole_timing
 
 MAX_SCANNED: Final = 50
 """Schedules per scan; each costs a few index lookups."""
@@ -168,7 +169,7 @@ def _kept_period_start_ms(db: sqlite3.Connection, row: Schedule, now_ms: int) ->
         unit = unit_of(root.spec.trigger)
         if unit is None or unit < Unit.MONTH:
             return None
-        zone = timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets).zone
+        zone = whole_timing(root).zone
     except BadExpression:  # the stored zone is not installed any more
         return None
     return period_in(unit, now_ms, zone).span_in(zone).start_ms

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.alerts.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.notification_text import render
+from fencepost.runner.owner.cutover_edits import with_current_cutovers
 from fencepost.runner.owner.edits import changed_rows, changes_occurrences, edited_schedules
 from fencepost.runner.owner.moved_edits import concerns_shift, end_of_pause, with_replanning
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
@@ -314,7 +315,8 @@ def _add_edit(batch: TurnBatch, entry: QueuedOp, view: TurnView, caught_up: set[
     edited = (view.edited.get(name) for name in edited_schedules(entry.op))
     needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
     batch.has_edit, batch.has_moved_edit = True, concerns_shift(entry.op, view.edited)
-    op = with_replanning(entry.op, view.edited, view.head, now_ms) if batch.has_moved_edit else entry.op
+    op = with_current_cutovers(entry.op, view.edited, view.head, now_ms)
+    op = with_replanning(op, view.edited, view.head, now_ms) if batch.has_moved_edit else op
     batch.items.append(BatchItem(op, entry, frozenset(needs)))
 
 

@@ -24,7 +24,6 @@ from fencepost.runner.calendar import (
     plan_all,
     plan_shadow,
     plan_skipped,
-    timing_of,
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -32,6 +31,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, RESTORED
 from fencepost.runner.checkpoint.tables.schedules.planned import Need, need_of
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.planning.late_starts import catch_up_at, late_deadline_ms
 from fencepost.runner.planning.shift.moved_plans import next_due_ms, plan_moved
 from fencepost.runner.schedule_spec import AnyOf, Every, Missed, max_lateness_ms
@@ -120,7 +120,7 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
         if row.moves is not None and row.is_shifted:
             # `next_due_ms` knows when a plan can reach an omitted period.
             return _fire_time(replace(row, omitted=None), row.watermark_ms, next_due_ms(row))
-        timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
+        timing = stored_timing(row)
         planned = next_occurrence(timing, row.watermark_ms)
         while planned is not None and (early_ms := row.early_until_ms(planned.at_ms)) is not None:
             planned = next_occurrence(timing, early_ms)
@@ -317,7 +317,7 @@ def _consecutive_plans(
     watermark_ms = row.watermark_ms
     for _ in range(max_plans):
         try:
-            timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
+            timing = stored_timing(row)
             after_ms, until_ms = _next_stretch(row, watermark_ms, now_ms)
             step = _forced_plan(row, timing, after_ms, until_ms, skip_cutoffs) or plan(
                 timing, catch_up_at(row, timing, until_ms), after_ms, until_ms, behind_ms

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.schedule_spec import After, CatchUp, FullName, Manual, max_lateness_ms
 
@@ -45,7 +46,7 @@ def following_due_ms(row: Schedule, at_ms: int, due_ms: int) -> int | None:
         return None
     endless = replace(row, spec=replace(row.spec, end_ms=None))
     if not row.spec.shift:
-        found = next_run(moves.stored_timing(endless), at_ms)
+        found = next_run(stored_timing(endless), at_ms)
         return None if found is None else found.at_ms
     later = islice(moves.placements(endless, at_ms), MAX_SKIPS)
     return next((each.due_ms for each in later if each.skipped is None and each.due_ms > due_ms), None)

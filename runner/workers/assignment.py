@@ -165,7 +165,8 @@ def predict_new_runs(
         if _has_nested_arguments(target):
             continue
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
-            if offset_before_midnight_gap_s(row.spec.timezone, row.zone_offsets, at_ms) is not None:
+            is_former = row.splice is not None and at_ms <= row.splice.until_ms
+            if is_former or offset_before_midnight_gap_s(row.spec.timezone, row.zone_offsets, at_ms) is not None:
                 break  # the next turn finds its local date
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)

@@ -115,7 +115,7 @@ class ScheduleFollower:
         Args:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
             modules: their declared schedules count as part of the file.
-            is_dev: a person is watching, so each apply is forced, and an error raises no condition.
+            is_dev: a person is watching, so each apply is forced and immediate, and an error raises no condition.
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._modules, self._label = modules, str(file or ", ".join(modules))
@@ -300,7 +300,9 @@ class ScheduleFollower:
     ) -> Applied:
         """Apply the definitions. The cluster treats the names that left the file as `apply --prune` would."""
         body = replace(body, withdrawn=tuple(sorted(withdrawn)))
-        return self._send_change(api.apply(body, force=self._is_dev).with_query(**source)).value
+        return self._send_change(
+            api.apply(body, force=self._is_dev).with_query(immediately=self._is_dev, **source)
+        ).value
 
     def _load_names(self) -> tuple[set[str], set[str]]:
         """Read the state file: the definition names of the last completed apply, and of interrupted applies since."""

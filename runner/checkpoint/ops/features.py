@@ -243,3 +243,5 @@ class Feature(Enum):
     """Required work without a written catch-up window can start over an hour late, and its next occurrence then waits."""
     CANCELLED_JOB_IDS = 13
     """Submitting the ID of a cancelled job is refused if that job never launched and is not resolved."""
+    CUTOVERS = 13
+    """A change of times keeps the former ones until its cutover, and is refused if another edit has outdated that."""

@@ -1,5 +1,6 @@
 """Operations on schedules and their occurrences."""
 
+from collections.abc import Mapping
 from typing import Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType, field
@@ -20,6 +21,7 @@ from fencepost.runner.schedule_spec import (
     PoolSpec,
     ScheduleSpec,
     ServedPeriod,
+    Splice,
 )
 
 
@@ -124,6 +126,41 @@ class Withdrawal(Struct, frozen=True):
     until_ms: int
 
 
+class Retiming(Struct, frozen=True, omit_defaults=True):
+    """What the owner needs, besides the stored schedules, to find a definition's cutover. The state machine ignores it.
+
+    Attributes:
+        source: the stored name of the schedule that the definition continues or, if it `is_replacement`, replaces.
+        is_immediate: the former times stop at once.
+        since_ms: the work had those times since then, although under another name.
+        backup_ms: when the history that the last restore lost began.
+    """
+
+    source: tuple[str, str]
+    is_replacement: bool = False
+    is_immediate: bool = False
+    since_ms: int | None = None
+    backup_ms: int = 0
+
+
+class Cutover(Struct, frozen=True, omit_defaults=True):
+    """How a definition's times take over from the former ones.
+
+    Attributes:
+        anchor_ms: see `Schedule.anchor_ms`.
+        expires_ms: an occurrence passes then, so the owner finds the cutover again before it proposes the apply.
+        planned_ms: the replaced schedule has decided the occurrences up to here.
+        lost_until_ms: the new times may have done the work of the occurrences up to here, before a restore.
+    """
+
+    retiming: Retiming
+    splice: Splice
+    anchor_ms: int
+    expires_ms: int
+    planned_ms: int = 0
+    lost_until_ms: int = 0
+
+
 class Review(Struct, frozen=True):
     """What the owner found in an apply by evaluating calendars and the caller's scope.
 
@@ -132,6 +169,8 @@ class Review(Struct, frozen=True):
         is_strict: refuse the apply if it has any caution, or if another apply has outdated the findings.
         more_frequent: the schedules that become due several times in a period that a manual run has done under `once`.
         until_ms: from then on the owner would refuse the apply, so a commit gets `stale_plan`.
+        cutovers: by NAMESPACE/NAME. A change of times that has none takes effect at once.
+        served: only 0.12.0 and earlier releases propose it, and `withdrawals`.
     """
 
     revision: int
@@ -142,6 +181,7 @@ class Review(Struct, frozen=True):
     more_frequent: tuple[str, ...] | UnsetType = UNSET
     withdrawals: tuple[Withdrawal, ...] | UnsetType = UNSET
     until_ms: int | UnsetType = UNSET
+    cutovers: dict[str, Cutover] | UnsetType = UNSET
 
 
 class Replanned(Struct, frozen=True):
@@ -152,7 +192,8 @@ class Replanned(Struct, frozen=True):
     Attributes:
         schedule_revision: of the definition before the change; 0 for a new schedule.
         skipped: the occurrences that the change leaves out.
-        served_until_ms: the former times remain responsible for the nominal times up to here.
+        served_until_ms: the former times remain responsible for the nominal times up to here. Only 0.12.0 and earlier
+            releases set it.
     """
 
     schedule_id: str
@@ -197,6 +238,10 @@ class Apply(Struct, frozen=True, tag="apply"):
     successors: dict[str, str | None] | UnsetType = UNSET
     replanned: tuple[Replanned, ...] | UnsetType = UNSET
     required_defaults: dict[str, bool] | UnsetType = UNSET
+
+    @property
+    def cutovers(self) -> Mapping[str, Cutover]:
+        return (self.review and self.review.cutovers) or {}
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):

@@ -8,7 +8,7 @@ from msgspec import UNSET, Struct
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import SetDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, Review, SetEnabled
 from fencepost.runner.schedule_spec import CatchUp, Missed, ScheduleSpec
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
@@ -21,6 +21,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CatchUp, "is_default"): Feature.LATE_STARTS,
     (Materialise, "last_deadline_ms"): Feature.LATE_STARTS,
     SetDeadlines: Feature.LATE_STARTS,
+    (Review, "cutovers"): Feature.CUTOVERS,
 }
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 REASONS_SINCE: Final[Mapping[str, Feature]] = {}

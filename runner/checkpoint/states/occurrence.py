@@ -271,14 +271,19 @@ def was_left_by_pause(verdict: Verdict) -> bool:
 
 
 def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
-    """Return whether a skip range's times can be recomputed: the schedule's timing has not changed since it began.
+    """Return whether a skip range's times can be recomputed: the schedule still has the timing of its start.
 
     Matching ends and count are not enough, because another calendar may share those, yet differ inside.
     Callers treat the recomputed times as never launched, so a wrong True could repeat work.
     """
     coverage = coverage_of(schedule)
     was_never_retimed = coverage.retimed_ms == coverage.created_ms
-    return was_never_retimed or skip.first_ms > coverage.retimed_ms
+    return was_never_retimed or skip.first_ms > known_since_ms(schedule)
+
+
+def known_since_ms(schedule: Schedule) -> int:
+    """Return the time after which a schedule's calendar has the occurrences that it really had."""
+    return coverage_of(schedule).retimed_ms if schedule.splice is None else schedule.splice.since_ms
 
 
 def predates_restore(head: Head, run: Run) -> bool:

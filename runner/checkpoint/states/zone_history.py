@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
-from fencepost.runner.schedule_spec import After, AnyOf, Cron
+from fencepost.runner.schedule_spec import After, AnyOf, Cron, Splice, TriggerSpec
 
 MAX_FORMER_ZONES: Final = 8
 
@@ -39,9 +39,12 @@ def current_period(schedule: Schedule, upstream: Schedule | None, until_ms: int)
     trigger = schedule.spec.trigger
     if isinstance(trigger, After):
         return ZonePeriod(until_ms, upstream_id=None if upstream is None else upstream.schedule_id)
+    return ZonePeriod(until_ms, schedule.spec.timezone, schedule.zone_offsets, _crons_of(trigger))
+
+
+def _crons_of(trigger: TriggerSpec) -> tuple[str, ...]:
     triggers = trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
-    crons = tuple(each.expression for each in triggers if isinstance(each, Cron))
-    return ZonePeriod(until_ms, schedule.spec.timezone, schedule.zone_offsets, crons)
+    return tuple(each.expression for each in triggers if isinstance(each, Cron))
 
 
 def former_periods(schedule: Schedule) -> list[ZonePeriod]:
@@ -56,9 +59,21 @@ def former_periods(schedule: Schedule) -> list[ZonePeriod]:
     return [replace(each, until_ms=min(each.until_ms, coverage.retimed_ms)) for each in periods]
 
 
-def former_zones_after_retiming(stored: Schedule, upstream: Schedule | None, now_ms: int, version: int) -> str:
-    """Return `Schedule.former_zones` once a definition with other times has replaced the stored one."""
-    periods = [*former_periods(stored), current_period(stored, upstream, now_ms)]
+def former_zones_after_retiming(
+    stored: Schedule | None, upstream: Schedule | None, now_ms: int, version: int, splice: Splice | None = None
+) -> str:
+    """Return `Schedule.former_zones` once a definition with other times has replaced the stored one, if any.
+
+    Args:
+        splice: that of the new definition. Its former times keep their zones until its cutover.
+    """
+    periods = [] if stored is None else _periods_until(stored, upstream, now_ms)
+    for times in () if splice is None else splice.former:
+        if stored is None or times.until_ms > now_ms:
+            period = ZonePeriod(times.until_ms, times.timezone, times.offsets, _crons_of(times.trigger))
+            if periods and replace(periods[-1], until_ms=period.until_ms) == period:
+                periods.pop()
+            periods.append(period)
     # Periods are merged so that retimings within one zone, however many, displace no other zone.
     sources = [(each.timezone, each.upstream_id) for each in periods]
     mergeable = [index for index, (source, following) in enumerate(pairwise(sources)) if source == following]
@@ -71,3 +86,12 @@ def former_zones_after_retiming(stored: Schedule, upstream: Schedule | None, now
         forgotten = ZonePeriod(periods[-MAX_FORMER_ZONES - 1].until_ms)
         periods = [forgotten, *periods[-MAX_FORMER_ZONES:]]
     return json.encode(periods).decode()
+
+
+def _periods_until(stored: Schedule, upstream: Schedule | None, now_ms: int) -> list[ZonePeriod]:
+    periods = former_periods(stored)
+    if stored.splice is None or coverage_of(stored).retimed_ms <= now_ms:
+        return [*periods, current_period(stored, upstream, now_ms)]
+    # The stored definition is still waiting for its cutover.
+    past = [each for each in periods if each.until_ms < now_ms]
+    return [*past, *(replace(each, until_ms=now_ms) for each in periods[len(past) : len(past) + 1])]

@@ -36,7 +36,7 @@ SCHEDULE_COLUMNS: Final = (
     " created_ms, retimed_ms, served_until_ms, paused_ms, resume_ms, forced_backfills,"
     " zone_offsets, held_ms, job_troubled_by, early_spans, source, set_name, former_names, pruned_enabled, pruned_resume_ms,"
     " deleted_digest, former_targets, left_out_ms, predecessor_until_ms, has_kept_work, served, former_zones,"
-    " once_history, pruned_manual_ms, omitted, moves, applied_with"
+    " once_history, pruned_manual_ms, omitted, moves, applied_with, former_times"
 )
 
 _spec = lru_cache(maxsize=4_096)(decode_spec)  # an owner reads a schedule for each of its runs

@@ -71,6 +71,7 @@ CREATE TABLE schedules (
     moves TEXT,
     applied_with TEXT,
     open_pause_ms INTEGER,
+    former_times TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

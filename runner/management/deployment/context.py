@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
@@ -12,10 +12,13 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Cutover
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import DiagnoseTarget
+from fencepost.runner.planning.calendars import edited_row
+from fencepost.runner.planning.cutovers import Decision
+from fencepost.runner.planning.shift.replanning import replan
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 from fencepost.runner.workers.fleet import Fleet
 
@@ -57,12 +60,14 @@ class Context:
 
     Attributes:
         plan: for a retry, only the rows that the earlier try has left under the declared names.
+        decisions: the cutovers that the review has found so far.
     """
 
     request: ApplyRequest
     op: Apply
     plan: Deployment
     state: State
+    decisions: dict[FullName, Decision] = field(default_factory=dict)
 
     @property
     def commit(self) -> Commit:
@@ -116,7 +121,25 @@ class Context:
         row = self.plan.rows.get(spec.full_name)
         return None if row is None else replace(row, spec=replace(row.spec, name=spec.name))
 
+    def source_row(self, spec: ScheduleSpec) -> Schedule | None:
+        """Return the row whose work a definition takes over: the one that it replaces, or else its own."""
+        return self.plan.replaced.get(spec.full_name) or self.plan.rows.get(spec.full_name)
+
+    def cutover_of(self, spec: ScheduleSpec) -> Cutover | None:
+        decision = self.decisions.get(spec.full_name)
+        return None if decision is None else decision.cutover
+
+    def row_after(self, spec: ScheduleSpec) -> Schedule:
+        """Predict the row of a definition. This may search its calendar, and raise `BadExpression`."""
+        row, head, cutover = self.continued_row(spec), self.commit.head, self.cutover_of(spec)
+        is_shifted = spec.shift or (row is not None and row.is_shifted)
+        return edited_row(
+            row, spec, head, cutover, replan(row, spec, head, head.now_ms, cutover) if is_shifted else None
+        )
+
     def is_unchanged(self, spec: ScheduleSpec) -> bool:
+        if spec.full_name in self.decisions:
+            return False
         row = self.continued_row(spec)
         return row is not None and row.deleted_ms is None and not changed_keys(row.spec, spec)
 

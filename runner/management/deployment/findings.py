@@ -3,17 +3,15 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import date
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple, Self
-
-from msgspec import UNSET, structs
 
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
 from fencepost.models.jobs import BASE64_NOT_DECODED
 from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE
 from fencepost.runner.checkpoint.ops import schedule_ops
-from fencepost.runner.ids import format_timestamp
 
 UNSAFE_EDIT: Final = "unsafe_edit"
 _MAX_REPEATED: Final = 5
@@ -36,7 +34,6 @@ class Level(Enum):
 class Code(StrEnum):
     """The codes of the first group are the kinds of `Caution`, which responses contain. The others are internal."""
 
-    CONCURRENT_RETIMING = auto()
     FROZEN_UPSTREAM = auto()
     INFERRED_RENAME = auto()
     LOST_RESTRAINT = auto()
@@ -50,14 +47,10 @@ class Code(StrEnum):
     REDEFINED = auto()
     REPEATED_PERIOD = auto()
     REPEATED_TIME = auto()
-    SHIFTED_PERIOD = auto()
-    SKIPPED_DATE = auto()
-    SKIPPED_PERIOD = auto()
 
     # Repeats and gaps, weighed by their work
     HARMLESS_GAP = auto()
     HARMLESS_REPEAT = auto()
-    UNRECORDED_GAP = auto()
     UNSKIPPED_REPEAT = auto()
 
     # Copies and replacements
@@ -89,15 +82,21 @@ class Code(StrEnum):
     MISSED_WHILE_PRUNED = auto()
     MISSED_WHILE_REPLACED = auto()
     RETURNS_BESIDE_REPLACEMENT = auto()
-    REVIVAL_GAP = auto()
 
     # Dependants
     FROZEN_REQUIRED_WORK = auto()
     HELD_BACK = auto()
     UNRECORDED_REQUIRED_WORK = auto()
     UNRECORDED_SKIPS = auto()
-    UNSERVED_DEPENDANTS = auto()
-    NEEDED_REPEAT = auto()
+
+    # Changes of times
+    CUTOVER_NEEDS_UPGRADE = auto()
+    DATES_OUT_OF_ORDER = auto()
+    IDLE_PERIOD = auto()
+    IMMEDIATE_GAP = auto()
+    IMMEDIATE_REPEAT = auto()
+    IMMEDIATE_UNDER_ONCE = auto()
+    UPSTREAM_MUST_WAIT = auto()
 
     # Times
     UNRECORDED_PERIODS = auto()
@@ -106,19 +105,12 @@ class Code(StrEnum):
     NEWLY_EXCLUDED = auto()
     NO_FUTURE_RUN = auto()
     NO_LONGER_EXCLUDED = auto()
-    OUTSTANDING_RETIMED = auto()
     PAST_TIME = auto()
     PAST_TIME_WHILE_PAUSED = auto()
-    PERIOD_WITHDRAWN = auto()
-    RAN_EARLY = auto()
-    SETTLED_REPEAT = auto()
-    SURPLUS_AFTER_MANUAL_RUN = auto()
-    SURPLUS_OF_OTHER_WORK = auto()
 
     # `shift`
     SHIFTED_AND_MISSED = auto()
     SHIFTED_AND_SKIPPED = auto()
-    SHIFTED_BY_RETIMING = auto()
     SHIFTED_DURING_PAUSE = auto()
     SHIFTED_INTO_LOST_HISTORY = auto()
     SHIFTED_TOO_FAR = auto()
@@ -169,10 +161,10 @@ _WARNING: Final = Rule(Level.WARNING)
 _CAUTION: Final = Rule(Level.CAUTION)
 _REFUSAL: Final = Rule(Level.REFUSAL, is_forcible=True, error_code=UNSAFE_EDIT)
 _DUPLICATE: Final = Rule(Level.REFUSAL, is_forcible=True, error_code=POSSIBLE_DUPLICATE)
+_MUST_WAIT: Final = Rule(Level.REFUSAL, error_code=UNSAFE_EDIT)
 _INVALID: Final = Rule(Level.REFUSAL, status=422)
 
 RULES: Final[Mapping[Code, Rule]] = {
-    Code.CONCURRENT_RETIMING: _CAUTION,
     Code.FROZEN_UPSTREAM: _CAUTION,
     Code.INFERRED_RENAME: _CAUTION,
     Code.LOST_RESTRAINT: _CAUTION,
@@ -186,13 +178,9 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.REDEFINED: _CAUTION,
     Code.REPEATED_PERIOD: _CAUTION,
     Code.REPEATED_TIME: _CAUTION,
-    Code.SHIFTED_PERIOD: _CAUTION,
-    Code.SKIPPED_DATE: _CAUTION,
-    Code.SKIPPED_PERIOD: _CAUTION,
     # `checks/stakes.py` gives these to the repeats and gaps above, unless they remain cautions.
     Code.HARMLESS_GAP: _NOTE,
     Code.HARMLESS_REPEAT: _NOTE,
-    Code.UNRECORDED_GAP: _REFUSAL,
     Code.UNSKIPPED_REPEAT: _REFUSAL,
     # Copies and replacements
     Code.ENABLED_COPY: _WARNING,
@@ -221,14 +209,19 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.MISSED_WHILE_PRUNED: _WARNING,
     Code.MISSED_WHILE_REPLACED: _WARNING,
     Code.RETURNS_BESIDE_REPLACEMENT: _DUPLICATE,
-    Code.REVIVAL_GAP: _WARNING,
     # Dependants
     Code.FROZEN_REQUIRED_WORK: _REFUSAL,
     Code.HELD_BACK: _WARNING,  # that safeguard repeats nothing
     Code.UNRECORDED_REQUIRED_WORK: _REFUSAL,
     Code.UNRECORDED_SKIPS: _WARNING,
-    Code.UNSERVED_DEPENDANTS: _REFUSAL,
-    Code.NEEDED_REPEAT: _NOTE,
+    # Changes of times. Only `immediately` lifts these refusals.
+    Code.CUTOVER_NEEDS_UPGRADE: _MUST_WAIT,
+    Code.DATES_OUT_OF_ORDER: _MUST_WAIT,
+    Code.IDLE_PERIOD: _WARNING,
+    Code.IMMEDIATE_GAP: _WARNING,
+    Code.IMMEDIATE_REPEAT: _WARNING,
+    Code.IMMEDIATE_UNDER_ONCE: _WARNING,
+    Code.UPSTREAM_MUST_WAIT: _MUST_WAIT,
     # Times
     Code.UNRECORDED_PERIODS: _REFUSAL,
     Code.ENDED: _WARNING,
@@ -236,18 +229,11 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.NEWLY_EXCLUDED: _NOTE,
     Code.NO_FUTURE_RUN: _INVALID,
     Code.NO_LONGER_EXCLUDED: _NOTE,
-    Code.OUTSTANDING_RETIMED: _WARNING,
     Code.PAST_TIME: _WARNING,
     Code.PAST_TIME_WHILE_PAUSED: _WARNING,
-    Code.PERIOD_WITHDRAWN: _NOTE,
-    Code.RAN_EARLY: _REFUSAL,
-    Code.SETTLED_REPEAT: _NOTE,
-    Code.SURPLUS_AFTER_MANUAL_RUN: _WARNING,  # `strict` has always accepted it
-    Code.SURPLUS_OF_OTHER_WORK: _WARNING,  # it adds to the finding about that skip
     # `shift`. Only the clock decides these, so `strict` must not refuse a file for them.
     Code.SHIFTED_AND_MISSED: _WARNING,
     Code.SHIFTED_AND_SKIPPED: _WARNING,
-    Code.SHIFTED_BY_RETIMING: _WARNING,
     Code.SHIFTED_DURING_PAUSE: _WARNING,
     Code.SHIFTED_INTO_LOST_HISTORY: _WARNING,
     Code.SHIFTED_TOO_FAR: _WARNING,
@@ -275,27 +261,6 @@ RULES: Final[Mapping[Code, Rule]] = {
 }
 
 
-class Times(NamedTuple):
-    """The times of a repeat or a gap, for the checks that follow. Its `Caution` has them as text, and explains them."""
-
-    old_ms: int
-    new_ms: int
-    start_ms: int | None
-    missed_ms: tuple[int, ...] = ()
-    last_skipped_ms: int | None = None
-
-    def add_to(self, caution: Caution) -> Caution:
-        return structs.replace(
-            caution,
-            old_time=format_timestamp(self.old_ms),
-            new_time=format_timestamp(self.new_ms),
-            start=None if self.start_ms is None else format_timestamp(self.start_ms),
-            first_missed=format_timestamp(self.missed_ms[0]) if self.missed_ms else None,
-            last_missed=format_timestamp(self.missed_ms[-1]) if self.missed_ms else None,
-            last_skipped=UNSET if self.last_skipped_ms is None else format_timestamp(self.last_skipped_ms),
-        )
-
-
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One result of a check.
@@ -306,8 +271,7 @@ class Finding:
         action: the command that makes up for it. It is worded last, because the apply outdates any earlier mark.
         caution: its form in the `cautions` of a response, which a finding of that level must have.
         recorded: its form in the operation, if the state machine is to store it with the result.
-        times: those of a repeat or a gap that a comparison of calendars has found.
-        drops_required_run: it is a gap in required work, and the new calendar has no past time to record for it.
+        repeated_day: the local date of the occurrence that repeats a period.
     """
 
     code: Code
@@ -316,8 +280,7 @@ class Finding:
     action: ActionForm | None = None
     caution: Caution | None = None
     recorded: schedule_ops.Finding | None = None
-    times: Times | None = None
-    drops_required_run: bool = False
+    repeated_day: date | None = None
 
     @classmethod
     def of_caution(cls, caution: Caution, code: Code | None = None) -> Self:
@@ -329,27 +292,9 @@ class Finding:
         """Return the finding for a caution that the state machine stores, if it still holds at the commit."""
         return replace(cls.of_caution(recorded.caution), recorded=recorded)
 
-    def with_caution(self, caution: Caution) -> Self:
-        recorded = self.recorded and structs.replace(self.recorded, caution=caution)
-        return replace(self, caution=caution, recorded=recorded)
-
-    def with_times(self, times: Times) -> Self:
-        assert self.caution is not None, "only a caution has times"
-        return replace(self.with_caution(times.add_to(self.caution)), times=times)
-
-    def recording(self, from_ms: int, until_ms: int | None) -> Self:
-        """Have the state machine store the caution, if the apply commits between these times."""
-        assert self.caution is not None, "only a caution is stored"
-        return replace(self, recorded=schedule_ops.Finding(self.caution, from_ms, until_ms))
-
     @property
     def rule(self) -> Rule:
         return RULES[self.code]
-
-    @property
-    def from_ms(self) -> int:
-        """The earliest commit that reports it. A check also looks ahead, in case an occurrence falls due meanwhile."""
-        return 0 if self.recorded is None else self.recorded.from_ms
 
 
 def _label_if_many(names: Sequence[str]) -> Sequence[str]:

@@ -22,7 +22,6 @@ from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
 def build_preview(commit: Commit, plan: ApplyPlan, report: Report) -> PreviewForm:
     """List what the state machine would change, with the findings."""
     db = commit.tables
-    restored_ms = commit.head.restored_ms
     cautions = report.cautions()
     renames = {_full_name(edit.spec): edit.stored for edit in plan.edits if edit.renamed_from}
     pruned_names = (report.context.plan if plan.deployment.has_unlisted else plan.deployment).pruned_names
@@ -41,12 +40,12 @@ def build_preview(commit: Commit, plan: ApplyPlan, report: Report) -> PreviewFor
         new_pools=[pool.name for pool in plan.pools if pool.name not in limits],
         endpoints=[_full_name(spec) for spec, _ in plan.endpoints],
         new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
-        warnings=report.warnings(None, restored_ms) + describe_cautions(cautions, None, restored_ms),
+        warnings=report.warnings(None) + describe_cautions(cautions, None),
         cautions=cautions or UNSET,
         renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
         deletes=sorted(map("/".join, pruned_names)) or UNSET,
         notes=notes_on_removal(db, pruned_names, commit.now_ms) or UNSET,
-        definition_notes=report.notes(None) or UNSET,
+        definition_notes=report.notes(None, report.context.row_after, commit.now_ms) or UNSET,
     )
 
 

@@ -4,7 +4,6 @@ import dataclasses
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import batched
 from typing import Final, NamedTuple, TypeAlias
 
@@ -29,10 +28,10 @@ from fencepost.runner.checkpoint.tables.slices import LONG, SLICE_ROWS, Pause, S
 from fencepost.runner.management.definitions.notes.schedule import collect_notes
 from fencepost.runner.management.deployment.checks import (
     copies,
+    cutovers,
     dependant_frequency,
-    early_runs,
     exclusion_edits,
-    moved_periods,
+    later_starts,
     moved_runs,
     omissions,
     other_namespaces,
@@ -41,31 +40,20 @@ from fencepost.runner.management.deployment.checks import (
     predecessors,
     replacements,
     revivals,
-    settled_repeats,
     shifted_times,
     sources,
     stakes,
     targets,
     times,
-    unserved_dependants,
     upstreams,
 )
 from fencepost.runner.management.deployment.checks.once import (
     once_edits,
     once_frequency,
-    once_omissions,
     once_repeats,
-    withdrawals,
 )
-from fencepost.runner.management.deployment.checks.retiming import (
-    Retiming,
-    check_retiming,
-    read_retiming,
-    skips_for_lost_history,
-)
-from fencepost.runner.management.deployment.checks.retiming_findings import with_end_of_pause
 from fencepost.runner.management.deployment.context import ApplyRequest, Context, State
-from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.deployment.findings import Code, Finding, Level
 from fencepost.runner.management.deployment.large_pruning import begin_search
 from fencepost.runner.management.deployment.ownership import with_ownership
 from fencepost.runner.management.deployment.proved_renames import with_proved_renames
@@ -86,15 +74,6 @@ class Check[T](NamedTuple):
 
     first_try: T
     retry: T | None = None
-
-
-class _Retimed(NamedTuple):
-    """A retiming, with the dependants that follow it and are not idempotent."""
-
-    retiming: Retiming
-    payments: list[ScheduleSpec]
-    moved_run_ms: int | None
-    payers: list[settled_repeats.Payer] | None
 
 
 def _check_plan(context: Context) -> Iterator[Finding]:
@@ -127,6 +106,7 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
 _SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], Iterable[Finding]]]]] = (
     Check(targets.check_targets, retry=targets.check_targets),
     Check(pipefail.check_pipefail),
+    Check(cutovers.check_idle_periods),
     Check(times.check_calendar_ends, retry=times.check_calendar_ends),
     Check(revivals.check_revivals, retry=revivals.recheck_revivals),
     Check(predecessors.check_predecessors, retry=predecessors.recheck_predecessors),
@@ -159,34 +139,42 @@ def review_apply(request: ApplyRequest, op: Apply, read_state: ReadState) -> Sli
         yield from _list_all_pruned(report.context)
         db = yield pause_before_check(request, op)
         _run_apply_checks(report, read_state(db))
-    # In this order, the notes do not age the comparison of calendars.
     report.add((yield from _collect_notes(report.context, request.body)))
     if refusal := (yield from _check_later_steps(report.context, read_state)):
         return refusal
-    if not request.is_retry:
+    must_wait: list[Finding] = []
+    if request.is_retry:
+        report.retimed = _with_pending_cutovers(report.context)
+    else:
+        must_wait = yield from _find_cutovers(report, read_state)
         report.add((yield from _check_due_twice(report.context, read_state)))
-    for start in range(0, len(op.schedules) or 1, SLICE):
-        specs = op.schedules[start : start + SLICE]
-        db = yield
-        retimings = _check_slice(report, specs, read_state(db))
-        for spec, retimed in zip(specs, retimings, strict=True):
-            _check_definition(report, spec, retimed)
-            yield
+    yield from _check_slices(report, read_state)
     if not request.is_retry:
+        yield from _check_start_edits(report, read_state)
         yield from _check_once_edits(report, read_state)
         yield from _weigh_by_work(report, read_state)
-    report.findings.sort(key=_is_gap_after_upstream)
+    if must_wait and report.find_refusal() is None:  # the fix of another, such as `prune`, can end the wait
+        report.add(must_wait)
     return report
+
+
+def _check_slices(report: Report, read_state: ReadState) -> Sliced[None]:
+    request, schedules = report.context.request, report.context.op.schedules
+    for start in range(0, len(schedules) or 1, SLICE):
+        specs = schedules[start : start + SLICE]
+        db = yield
+        context = report.context = dataclasses.replace(report.context, state=read_state(db))
+        for check in _select(_SLICE_CHECKS, request):
+            report.add(check(context, specs))
+        for spec in specs:
+            for check_definition in _select(_DEFINITION_CHECKS, request):
+                report.add(check_definition(context, spec))
+            yield
 
 
 def pause_before_check(request: ApplyRequest, op: Apply) -> Pause:
     """Return what to yield before a slice that checks the whole apply at once."""
     return LONG if is_long_check(op, request.principal.targets) else None
-
-
-def _is_gap_after_upstream(finding: Finding) -> bool:
-    """Such a gap is printed last, because the manual run that makes up for it outdates the upstream's backfill."""
-    return finding.code is Code.SKIPPED_PERIOD and finding.caution is not None and finding.caution.other is not None
 
 
 def _select[T](checks: Sequence[Check[T]], request: ApplyRequest) -> list[T]:
@@ -298,55 +286,75 @@ def _check_later_steps(context: Context, read_state: ReadState) -> Sliced[OpResu
     return None
 
 
+def _find_cutovers(report: Report, read_state: ReadState) -> Sliced[list[Finding]]:
+    """Decide each change of times at the time of the match, and return the refusals of those that cannot wait."""
+    context, must_wait = report.context, list[Finding]()
+
+    def read(current: Context, spec: ScheduleSpec) -> list[tuple[cutovers.Change, list[ScheduleSpec]]]:
+        return [
+            (each, dependant_frequency.read_payments(current, each)) for each in cutovers.read_changes(current, spec)
+        ]
+
+    specs = [spec for spec in context.op.schedules if cutovers.may_change_times(context, spec)]
+    changes = yield from _read_in_slices(context, read_state, specs, read)
+    for change, payments in sorted(changes, key=lambda each: each[0].concerns_after):
+        spec = change.spec
+        findings, decision, until_ms = cutovers.check_change(context, change)
+        must_wait += (each for each in findings if each.rule.level is Level.REFUSAL)
+        report.add(each for each in findings if each.rule.level is not Level.REFUSAL)
+        report.add(dependant_frequency.check_frequency(context, change, payments))
+        report.until_ms = min(filter(None, (report.until_ms, until_ms)), default=None)
+        if decision is not None:
+            context.decisions[spec.full_name] = decision
+        if change.has_new_times:
+            report.retimed.append(spec)
+        yield
+    return must_wait
+
+
+def _with_pending_cutovers(context: Context) -> list[ScheduleSpec]:
+    """Return the definitions of a retry that its first try changed, and whose new times are still waiting."""
+    rows = ((spec, context.applied_row(spec, "created", "revived", "changed")) for spec in context.op.schedules)
+    return [spec for spec, row in rows if row and row.splice and row.splice.cutover_ms > context.commit.now_ms]
+
+
 def _check_due_twice(context: Context, read_state: ReadState) -> Sliced[list[Finding]]:
     specs = [spec for spec in context.op.schedules if once_frequency.may_need_search(context, spec)]
     searches = yield from _read_in_slices(context, read_state, specs, once_frequency.read_searches)
     return (yield from once_frequency.check_due_twice(searches))
 
 
-def _check_once_edits(report: Report, read_state: ReadState) -> Sliced[None]:
-    """Run the checks of `once` and of omitted periods, which depend on what the others have found about the same schedule."""
+def _check_start_edits(report: Report, read_state: ReadState) -> Sliced[None]:
     context = report.context
-    with_gaps = once_omissions.with_unrecorded_gaps(report.findings, context.commit)
-    with_gaps |= once_omissions.with_unchecked_gaps(context, report.findings)
-    specs = [
-        spec
-        for spec in context.op.schedules
-        if spec.qualified_name in with_gaps or once_edits.may_concern_once(context, spec)
-    ]
-    edits = yield from _read_in_slices(context, read_state, specs, partial(once_edits.read_edits, with_gaps=with_gaps))
-    reported: dict[str, list[Finding]] = {edit.spec.qualified_name: [] for edit in edits}
-    findings, report.findings = report.findings, []
-    for finding in findings:
-        reported.get(finding.schedule, report.findings).append(finding)
-    for read_edit in edits:
-        edit = read_edit
-        own = reported[edit.spec.qualified_name]
+    specs = [spec for spec in context.op.schedules if later_starts.may_omit(context, spec)]
+    for edit in (yield from _read_in_slices(context, read_state, specs, later_starts.read_start_edits)):
+        findings, omitted = later_starts.check_start_edit(context, edit)
+        report.add(findings)
+        report.omitted += omitted
+        yield
+
+
+def _check_once_edits(report: Report, read_state: ReadState) -> Sliced[None]:
+    context = report.context
+    specs = [spec for spec in context.op.schedules if once_edits.may_concern_once(context, spec)]
+    for edit in (yield from _read_in_slices(context, read_state, specs, once_edits.read_edits)):
         with suppress(BadExpression):  # the stored zone is not installed any more, and this apply may be the repair
-            if once_repeats.is_more_frequent(edit):
-                report.more_frequent.append(edit.spec.qualified_name)
-                edit = dataclasses.replace(edit, replaced=())
-            own = list(once_repeats.silence_done_periods(edit, own))
-            own = [once_repeats.review_freed_gap(edit, each) for each in own]
-            own = [once_repeats.review_free_period(edit, each) for each in own]
-            own += once_repeats.check_freed_period(edit, tuple(own))
-            own += once_repeats.note_done_period(edit, tuple(own))
-            own += once_repeats.check_inherited_period(edit, tuple(own))
-            review = once_omissions.check_omissions(edit, own, context.commit)
-            own = list(review.findings)
-            report.omitted += review.omitted
-        report.add(own)
+            is_more_frequent = once_repeats.is_more_frequent(edit)
+            report.more_frequent += [edit.spec.qualified_name] if is_more_frequent else []
+            report.add(
+                once_repeats.check_once_edit(dataclasses.replace(edit, replaced=()) if is_more_frequent else edit)
+            )
         yield
 
 
 def _weigh_by_work(report: Report, read_state: ReadState) -> Sliced[None]:
-    """Give each repeat and gap its outcome. This comes last, because the other checks look for their original codes."""
+    """Give each repeat and gap its outcome."""
     weighed = [index for index, each in enumerate(report.findings) if each.code in stakes.WEIGHED]
     for indexes in batches(weighed, SLICE):
         db = yield
         context = dataclasses.replace(report.context, state=read_state(db))
         for index in indexes:
-            report.findings[index] = stakes.weigh(context, report.findings[index], report.served)
+            report.findings[index] = stakes.weigh(context, report.findings[index])
 
 
 def _read_in_slices[T](
@@ -361,47 +369,3 @@ def _read_in_slices[T](
         current = dataclasses.replace(context, state=read_state(db))
         found += [each for spec in batch for each in read(current, spec)]
     return found
-
-
-def _check_slice(report: Report, specs: Sequence[ScheduleSpec], state: State) -> list[_Retimed | None]:
-    """Check some definitions against the current state, and read what the comparison of their calendars needs."""
-    context = report.context = dataclasses.replace(report.context, state=state)
-    for check in _select(_SLICE_CHECKS, context.request):
-        report.add(check(context, specs))
-    if context.request.is_retry:  # the stored result has the findings about periods
-        return [None] * len(specs)
-    return [_read_retimed(report, spec) for spec in specs]
-
-
-def _read_retimed(report: Report, spec: ScheduleSpec) -> _Retimed | None:
-    context = report.context
-    read = partial(read_retiming, context.commit, spec, context.plan, context.declared)
-    withdrawn = withdrawals.find_withdrawals(context, spec)
-    retiming = read({each.at_ms for each in withdrawn})
-    if withdrawn and retiming is not None and skips_for_lost_history(retiming, context.commit.head):
-        withdrawn, retiming = [], read()  # the new occurrence would not run, so the items stay
-    report.withdrawals += withdrawn
-    report.add(withdrawals.note_withdrawal(spec, each) for each in withdrawn)
-    if retiming is None:
-        return None
-    report.add(unserved_dependants.check_unserved_dependants(context, retiming))
-    payments = dependant_frequency.read_payments(context, retiming)
-    moved_run_ms = moved_runs.read_moved_run(context, retiming)
-    return _Retimed(retiming, payments, moved_run_ms, settled_repeats.read_payers(context, retiming))
-
-
-def _check_definition(report: Report, spec: ScheduleSpec, retimed: _Retimed | None) -> None:
-    context = report.context
-    for check in _select(_DEFINITION_CHECKS, context.request):
-        report.add(check(context, spec))
-    if retimed is not None:
-        # A credential that is limited to some targets may not read the others.
-        with_values = context.request.principal.targets is None
-        review = check_retiming(retimed.retiming, context.commit.head, with_values=with_values)
-        findings, served = settled_repeats.with_notes(review, retimed.retiming, retimed.payers)
-        report.add(with_end_of_pause(each, retimed.retiming.new) for each in findings)
-        report.served += served
-        report.add(dependant_frequency.check_frequency(context, retimed.retiming, retimed.payments))
-        report.add(early_runs.check_early_runs(context, retimed.retiming, retimed.payments))
-        moved = moved_runs.check_moved_run(context, retimed.retiming, retimed.moved_run_ms)
-        report.add(with_end_of_pause(each, retimed.retiming.new) for each in moved)

@@ -9,7 +9,6 @@ from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.deployment_text import (
-    DO_BY_HAND,
     advise_action,
     advise_rename,
     describe_caution,
@@ -25,6 +24,7 @@ _LEFT_RUNNING: Final = (
 )
 _IF_RENAMED: Final = 'if you renamed {first}, add renamed_from = "{name}"'
 _FORCE_IS_TEMPORARY: Final = "until you do one of these, every apply is refused"
+_IMMEDIATE_REPEAT: Final = "{schedule}: this takes effect immediately, so {period} gets a further run at {at}"
 _SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
 _TEMPLATES: Final[Mapping[Code, str]] = {
@@ -94,31 +94,26 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: " + _SKIP_LIMIT + ", so some that it leaves out have no record, such as {example};"
         " compare its runs with those of {upstream}"
     ),
-    Code.UNSERVED_DEPENDANTS: (
-        "{schedule}: it no longer runs at {at}, so the required work of {dependants} gets neither a run nor an"
-        " outstanding item for that period; to keep that work, first run `fencepost trigger {first}`, or apply after {at};"
-        " after a forced apply, do it by hand"
-    ),
-    Code.NEEDED_REPEAT: (
-        "{schedule}: its earlier run in this period did not start the required work of {dependants}; before you leave"
-        " out {at} with `start`, run `fencepost trigger {first}`, unless you already have"
-    ),
     Code.UNRECORDED_PERIODS: (
         "{schedule}: it leaves out more than {limit} periods of required work, so those from {first} on get neither a"
         " run nor an outstanding item; if they are not needed, add their dates to `exclude`, or pause the schedule"
         " with `fencepost disable {schedule} --until TIME` instead"
     ),
-    Code.RAN_EARLY: (
-        "{schedule}: a wrong clock may have run it early, for times from {first} to {last}, and the new times could"
-        " run those periods again; apply after that, or add --force and `exclude` the dates that have run"
+    Code.DATES_OUT_OF_ORDER: (
+        "{schedule}: its first run in the new time zone, at {first}, would not follow its last one in the old zone,"
+        " at {former}; choose a later time, or apply with --immediately, which leaves out a local date."
     ),
+    Code.IDLE_PERIOD: (
+        "{schedule}: its occurrence of {at} was paused or excluded, and {period} gets no run at {new} in its place;"
+        " if that work is still needed, apply again with --immediately"
+    ),
+    Code.IMMEDIATE_GAP: "{schedule}: this takes effect immediately, so {period} loses its run at {at}",
+    Code.IMMEDIATE_REPEAT: _IMMEDIATE_REPEAT,
+    Code.IMMEDIATE_UNDER_ONCE: _IMMEDIATE_REPEAT + ", unless `once` skips it because its period is held",
     Code.SHIFTED_TO_CATCH_UP: _SHIFTED_TO_PAST + ", so it is due immediately",
     Code.SHIFTED_AND_MISSED: (
         _SHIFTED_TO_PAST
         + ", and is too late to catch up; it is recorded as missed, so backfill it if it is still needed"
-    ),
-    Code.SHIFTED_BY_RETIMING: (
-        _SHIFTED_TO_PAST + ", so it is skipped; backfill it if its work has not been done at another time"
     ),
     Code.SHIFTED_AND_SKIPPED: _SHIFTED_TO_PAST + ", so it is skipped; backfill it if it is still needed",
     Code.SHIFTED_DURING_PAUSE: (
@@ -151,21 +146,11 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " and become outstanding; if this is new work, start afresh: run `fencepost delete {schedule}`, and then"
         " declare it with a new name, an `id` that you have not applied yet, and no renamed_from"
     ),
-    Code.PERIOD_WITHDRAWN: "{schedule}: {at} is no longer outstanding, because its period now runs at {due}",
-    Code.SETTLED_REPEAT: (
-        "{schedule}: {payers} will skip {times}, because that period {state}. {next};"
-        " if you want that work done again, use `fencepost trigger`"
-    ),
     Code.ENDED: "{schedule}: it has ended, so this change runs nothing; remove it, or move its end",
     Code.NEWLY_EXCLUDED: "{schedule}: its new exclusions skip occurrences on {dates}",
     Code.NO_LONGER_EXCLUDED: (
         "{schedule}: occurrences on {dates} are no longer excluded, and will run;"
         " if that work was done on another day, keep the exclusion"
-    ),
-    Code.OUTSTANDING_RETIMED: (
-        "{schedule}: once its times change, only the first and last of its consecutive outstanding"
-        " skips can be backfilled without --force; backfill or resolve them before you apply this; see"
-        " `fencepost runs --outstanding`"
     ),
     Code.REJECTED_ARGUMENTS: (
         "schedule {schedule}: call: {text};"
@@ -197,20 +182,20 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
 }
 
 
-def describe(finding: Finding, offer: Offer | None = None, restored_ms: int | None = None) -> str:
+def describe(finding: Finding, offer: Offer | None = None) -> str:
     """Return a finding as a note, a warning or an error's detail. A dry run has no `offer`, and advises prevention."""
     if finding.caution is not None:
         # Once both copies exist, no dry run can prevent that.
         is_dry_run = offer is None and finding.code is not Code.EXISTING_COPY
-        return describe_caution(finding.caution, offer, restored_ms, is_dry_run=is_dry_run)
+        return describe_caution(finding.caution, offer, is_dry_run=is_dry_run)
     if finding.code in _TEMPLATES:
         return _TEMPLATES[finding.code].format(schedule=finding.schedule, **finding.facts)
     return f"{finding.schedule}: {_FUNCTIONS[finding.code](finding, offer)}"
 
 
-def describe_cautions(cautions: Iterable[Caution], offer: Offer | None, restored_ms: int | None) -> list[str]:
+def describe_cautions(cautions: Iterable[Caution], offer: Offer | None) -> list[str]:
     """Return cautions as warnings. Those of a stored result may have kinds that only a later release knows."""
-    return [describe_caution(each, offer, restored_ms, is_dry_run=offer is None) for each in cautions]
+    return [describe_caution(each, offer, is_dry_run=offer is None) for each in cautions]
 
 
 def _describe_unadopted(finding: Finding, _: Offer | None) -> str:
@@ -263,20 +248,15 @@ def _describe_missed(finding: Finding, offer: Offer | None) -> str:
     return f"it missed {occurrences} while it was pruned; {advice}"
 
 
-def _describe_revival_gap(finding: Finding, offer: Offer | None) -> str:
-    gap = f"it no longer runs at {finding.facts['dropped']}, and next runs at {finding.facts['following']}"
-    advice = DO_BY_HAND if finding.action is None else advise_action(finding.action, "to make up for it", offer)
-    return f"required work is left out: {gap}; {advice}"
-
-
-def _describe_other_work(finding: Finding, _: Offer | None) -> str:
-    assert finding.action is not None, "the check offers a backfill"
-    # The occurrence is not due yet, so there is nothing that a mark could vouch for.
-    advice = finding.action.advise("If that payment is still due, set no start, and once it has been skipped run")
-    return (
-        f"the occurrence of {finding.facts['skipped']} counts as a repeat, but may be other work than the earlier run:"
-        f" {finding.facts['targets']}. Is it a separate payment? {advice}"
-    )
+def _describe_wait(finding: Finding, _: Offer | None) -> str:
+    after = finding.facts.get("after")
+    fixes = [f"apply it just after {after}"] if after else []
+    cause = "a change of `after` cannot wait"
+    if finding.code is Code.CUTOVER_NEEDS_UPGRADE:
+        cause = f"they can wait only from cluster version {finding.facts['version']}"
+        fixes.append("finish the upgrade")
+    fixes.append("accept that with --immediately")
+    return f"its new times would now repeat or leave out a run, and {cause}; {', or '.join(fixes)}."
 
 
 def _describe_past_time(finding: Finding, _: Offer | None) -> str:
@@ -288,6 +268,7 @@ def _describe_past_time(finding: Finding, _: Offer | None) -> str:
 
 
 _FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
+    Code.CUTOVER_NEEDS_UPGRADE: _describe_wait,
     Code.MISSED_WHILE_PRUNED: _describe_missed,
     Code.MISSED_WHILE_REPLACED: _describe_missed,
     Code.OMITTED_COPY: _describe_retimed_copy,  # one with the same times has a caution
@@ -296,7 +277,6 @@ _FUNCTIONS: Final[Mapping[Code, Callable[[Finding, Offer | None], str]]] = {
     Code.POSSIBLE_REPLACEMENT: _describe_replacement,
     Code.REPEATING_REPLACEMENT: _describe_replacement,
     Code.RETIMED_COPY: _describe_retimed_copy,
-    Code.REVIVAL_GAP: _describe_revival_gap,
-    Code.SURPLUS_OF_OTHER_WORK: _describe_other_work,
     Code.UNADOPTED: _describe_unadopted,
+    Code.UPSTREAM_MUST_WAIT: _describe_wait,
 }

@@ -7,12 +7,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
 from fencepost.models.definitions import Caution
-from fencepost.models.wording import MAX_NAMED, abbreviate
-from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.management.forms.advice import Advice, Offer
 
 _RESTRAINTS: Final[Mapping[str | None, str]] = {
@@ -21,7 +19,6 @@ _RESTRAINTS: Final[Mapping[str | None, str]] = {
     "max_runs": "has used some of its max_runs",
     "unfinished_run": "has an unfinished or Unknown run",
 }
-DO_BY_HAND: Final = "no command can give a run the date of that period, so do its work by other means"
 
 
 class _Wording(NamedTuple):
@@ -32,11 +29,9 @@ class _Wording(NamedTuple):
     after: str
 
 
-def describe_caution(
-    caution: Caution, offer: Offer | None, restored_ms: int | None = None, *, is_dry_run: bool = False
-) -> str:
+def describe_caution(caution: Caution, offer: Offer | None, *, is_dry_run: bool = False) -> str:
     """Return a caution as a warning, which advises how to repair what a refusal can still prevent."""
-    wording = _word_caution(caution, offer, restored_ms)
+    wording = _word_caution(caution, offer)
     fix = wording.after
     if is_dry_run and caution.kind == "omitted_copy":
         fix = advise_rename(caution.other or "")
@@ -65,19 +60,13 @@ def explain_refused_findings(texts: Sequence[str], *, is_strict: bool, needs_for
     return Advice(". ".join(sentences))
 
 
-def describe_refused(caution: Caution, restored_ms: int | None = None, *, is_listed: bool = False) -> str:
-    """Return a caution with the fix that prevents its harm. `is_listed` means that the trigger is `at`."""
-    problem, fix, _ = _word_caution(caution, None, restored_ms)  # only the unused part has a command to offer
-    if is_listed and caution.kind == "repeated_period":
-        # `start` would be refused if no later time is listed.
-        fix = (
-            f"to add that run, keep {caution.old_time} and any other past times in `at`;"
-            f" to leave it out, keep them and remove {caution.new_time}"
-        )
+def describe_refused(caution: Caution) -> str:
+    """Return a caution with the fix that prevents its harm."""
+    problem, fix, _ = _word_caution(caution, None)  # only the unused part has a command to offer
     return f"{caution.schedule}: {problem}; {fix}"
 
 
-def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
+def _word_caution(caution: Caution, offer: Offer | None) -> _Wording:
     new = caution.schedule
     old = caution.other or ""
     state = _RESTRAINTS.get(caution.restraint)
@@ -131,52 +120,37 @@ def _word_caution(caution: Caution, offer: Offer | None, restored_ms: int | None
             problem = "another apply changed it at the same time, so the new times may repeat or leave out a run"
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
         case _:
-            wording = _word_occurrences(caution, offer, restored_ms)
+            wording = _word_occurrences(caution, offer)
     return wording
 
 
-def _word_omitted(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
-    problem = f"no run is left for {(caution.dates or '').replace('..', ' to ')}"
-    if _was_due_before_restore(caution, restored_ms):
-        restored = _word_restored_gap(caution, offer)
-        return restored._replace(problem=f"{problem}: {restored.problem}")
-    problem += f": it no longer runs at {caution.old_time}"
-    if caution.new_time is not None:
-        problem += f", and next runs at {caution.new_time}"
-    outstanding = (
-        f"if the work is required, each of these periods becomes outstanding, the first at {caution.old_time},"
-        " unless you exclude its dates or pause the schedule"
-    )
-    if caution.start is not None:
-        fix = f"to keep that work, remove `start`, or move it to {caution.start}"
-        return _Wording(problem, fix, f"{fix}; otherwise, {outstanding}")
-    return _Wording(problem, f"to keep that run, keep the old times until after {caution.old_time}", outstanding)
-
-
-def _word_occurrences(caution: Caution, offer: Offer | None, restored_ms: int | None) -> _Wording:
+def _word_occurrences(caution: Caution, offer: Offer | None) -> _Wording:
     """Word a caution about occurrences that are repeated or left out."""
     match caution.kind:
-        case "repeated_period" if caution.dates:
-            wording = _word_held_period(caution, caution.dates)
-        case "repeated_period" if caution.start == caution.new_time:
-            wording = _word_next_period(caution)
-        case "repeated_period":
-            wording = _word_surplus(caution, caution.skipped) if caution.skipped else _word_repeat(caution)
-        case "omitted_period":
-            return _word_omitted(caution, offer, restored_ms)
+        case "repeated_period" if not (caution.skipped or caution.dates) and caution.start != caution.new_time:
+            return _word_repeat(caution)
+        case "omitted_period" if caution.start is not None:
+            return _word_omitted(caution)
         case "repeated_time":
-            wording = _word_repeated_time(caution)
+            return _word_repeated_time(caution)
         case "redefined" | "frozen_upstream":
-            wording = _word_redefined(caution, offer)
-        case "shifted_period" | "skipped_date":
-            wording = _word_zone_gap(caution)
-        case "skipped_period" if caution.start is not None:
-            wording = _word_delay(caution)
-        case "skipped_period" if _was_due_before_restore(caution, restored_ms):
-            wording = _word_restored_gap(caution, offer)
-        case _:
-            wording = _word_gap(caution, offer)
-    return wording
+            return _word_redefined(caution, offer)
+        case _:  # an earlier release stored it with the result of a change of times
+            problem = f"its new times may repeat or leave out the run of {caution.old_time}"
+            fix = f"see `fencepost why {caution.schedule}` and `fencepost runs --outstanding`"
+            return _Wording(problem, fix, fix)
+
+
+def _word_omitted(caution: Caution) -> _Wording:
+    problem = f"`start` removes its runs of {(caution.dates or '').replace('..', ' to ')}"
+    if caution.new_time is not None:
+        problem += f", so it next runs at {caution.new_time}"
+    fix = f"to keep that work, remove `start`, or move it to {caution.start}"
+    outstanding = (
+        f"if the work is required, each date without a run becomes outstanding, the first at {caution.old_time},"
+        " unless you exclude those dates or pause the schedule"
+    )
+    return _Wording(problem, fix, f"{fix}; otherwise, {outstanding}")
 
 
 def _word_repeat(caution: Caution) -> _Wording:
@@ -187,52 +161,6 @@ def _word_repeat(caution: Caution) -> _Wording:
     # A schedule that runs after another has no `start`.
     after = f"to leave that run out, run `fencepost disable {caution.schedule} --until {caution.start}`"
     return _Wording(problem, f"to leave that run out, apply after {caution.new_time}", after)
-
-
-def _word_held_period(caution: Caution, dates: str) -> _Wording:
-    problem = (
-        f"is due again in the same period at {caution.new_time}. `once` will skip that occurrence, because a run"
-        f" that has not succeeded holds {dates.replace('..', ' to ')}"
-    )
-    fix = (
-        f"the new time does not retry that run, so finish, rerun or resolve it; see `fencepost why {caution.schedule}`"
-    )
-    return _Wording(problem, fix, fix)
-
-
-def _word_surplus(caution: Caution, skipped: Sequence[str]) -> _Wording:
-    is_single = caution.last_skipped == caution.new_time
-    times = caution.new_time if is_single else f"{caution.new_time} to {caution.last_skipped}"
-    names = abbreviate(skipped)
-    repeat = "is due" if caution.schedule in skipped else "will run"
-    problem = (
-        f"ran or may have run at {caution.old_time}, and {repeat} again in the same period."
-        f" Unless declared idempotent, {names} will skip {times}, which then pages as outstanding"
-    )
-    purpose = "to leave it out without a page"
-    if caution.other is None:
-        fix = f'{purpose}, apply {caution.schedule} with start = "{caution.start}"'
-        return _Wording(problem, fix, fix)
-    after = f"{purpose}, run `fencepost disable {caution.schedule} --until {caution.start}`"
-    return _Wording(problem, f"{purpose}, apply after {caution.last_skipped}", after)
-
-
-def _word_next_period(caution: Caution) -> _Wording:
-    """Word a run that looks like a repeat, but has a local period of its own. A later `start` would lose that period."""
-    times = f"ran or may have run at {caution.old_time}, and is due again at {caution.new_time}"
-    problem = f"{times}. By the local dates that the job receives, that is the next period's run"
-    if not caution.skipped:
-        fix = "if the job works out its date in another way, such as in UTC, check that it does not repeat its work"
-        return _Wording(problem, fix, fix)
-    problem += (
-        f", but unless declared idempotent, {abbreviate(caution.skipped)} will skip it, which then pages as outstanding"
-    )
-    name, last = caution.skipped[0], caution.last_skipped or None
-    backfill = ActionForm(verb="backfill", schedule=name, first=caution.new_time, last=last)
-    is_free = caution.first_missed is not None  # `once` shows that nothing holds its period
-    backfill = replace(backfill, force=not is_free, include_skipped=is_free)
-    fix = backfill.advise_in_clause("if the job uses its local date, then once it has been skipped")
-    return _Wording(problem, fix, fix)
 
 
 def _word_repeated_time(caution: Caution) -> _Wording:
@@ -261,72 +189,10 @@ def _word_redefined(caution: Caution, offer: Offer | None) -> _Wording:
     times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
     problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
     if caution.first_missed is not None:
-        backfill = _backfill(caution, include_skipped=True)
+        first, last = caution.first_missed, caution.last_missed
+        backfill = ActionForm(verb="backfill", schedule=caution.schedule, first=first, last=last, include_skipped=True)
         after = f"{advise_action(backfill, 'unless the new trigger does that work', offer)} once {caution.other} has succeeded"
     return _Wording(problem, f"to keep that work, apply after {caution.other} has finished", after)
-
-
-def _word_gap(caution: Caution, offer: Offer | None) -> _Wording:
-    problem = f"a period is left out: it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
-    after = _advise_on_gap(caution, offer)
-    if (caution.new_time or "") > (caution.old_time or ""):
-        return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
-    # The new times are ahead of the old ones, so waiting for that run only moves the gap to the next period.
-    if caution.new_time == caution.old_time:
-        change = "keeps its time, but now belongs to a later local period or was due anyway"
-    else:
-        change = f"is replaced by one at {caution.new_time}, which belongs to a later period or was due anyway"
-    problem = f"a period is left out: the run at {caution.old_time} {change}"
-    return _Wording(problem, "an accepted apply prints the command that makes up for it", after)
-
-
-def _advise_on_gap(caution: Caution, offer: Offer | None) -> str:
-    if caution.first_missed is not None and caution.other is None:
-        return advise_action(_backfill(caution, force=bool(caution.needs_force)), "to make up for it", offer)
-    if caution.first_missed is not None and not caution.needs_force:
-        return f"the backfill of {caution.other} makes up for it too, but a manual run of {caution.other} does not"
-    purpose = "to make up for it" if caution.other is None else f"to make up for it once {caution.other} has done so"
-    return (
-        f"{advise_action(ActionForm(verb='trigger', schedule=caution.schedule), purpose, offer)}"
-        ", and then trigger any schedule that runs after it."
-        " Do so now, because a manual run receives the local date on which you trigger it"
-    )
-
-
-def _word_zone_gap(caution: Caution) -> _Wording:
-    times = f"it no longer has its old run at {caution.old_time}, and next runs at {caution.new_time}"
-    if caution.new_time == caution.old_time:
-        times = f"the run at {caution.old_time} keeps its time, but gets another local date"
-    if caution.kind == "skipped_date":
-        before = "apply it while the old and the new time zone have the same date, so that a command can make up for it"
-        return _Wording(f"a local period is left out: {times}", before, DO_BY_HAND)
-    problem = f"{times}. By the local dates that the job receives, no period is left out"
-    fix = "if the job works out its period in another way, such as in UTC, check whether it misses one"
-    return _Wording(problem, fix, fix)
-
-
-def _word_delay(caution: Caution) -> _Wording:
-    problem = (
-        f"it begins only at {caution.start}, which leaves out at least one period:"
-        f" it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
-    )
-    fix = "to keep those runs, apply it with an earlier `start` or `origin`"
-    return _Wording(problem, f"{fix}, or apply it shortly before it is to begin", fix)
-
-
-def _was_due_before_restore(caution: Caution, restored_ms: int | None) -> bool:
-    missed_ms = None if caution.first_missed is None else parse_utc_ms(caution.first_missed)
-    return missed_ms is not None and restored_ms is not None and missed_ms <= restored_ms
-
-
-def _word_restored_gap(caution: Caution, offer: Offer | None) -> _Wording:
-    """The lost cluster may already have had the new times. Keeping the run at the old time would then repeat the work."""
-    problem = (
-        f"it may have run at {caution.first_missed}, before the cluster was restored;"
-        f" it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
-    )
-    before = f"make this change before {caution.old_time}, or the old time may repeat that work"
-    return _Wording(problem, before, advise_action(_backfill(caution, force=True), "only if it was not done", offer))
 
 
 def advise_action(action: ActionForm, purpose: str, offer: Offer | None) -> str:
@@ -338,18 +204,6 @@ def advise_action(action: ActionForm, purpose: str, offer: Offer | None) -> str:
         advice = f"{purpose}, run the backfill that the apply prints"
         return "; ".join(filter(None, (action.caution_clause, advice)))
     return offer(action).advise_in_clause(purpose)
-
-
-def _backfill(caution: Caution, *, include_skipped: bool = False, force: bool = False) -> ActionForm:
-    """Return the backfill of what an edit leaves out. A changed trigger always leaves doubt, so it keeps its caution."""
-    return ActionForm(
-        verb="backfill",
-        schedule=caution.schedule,
-        first=caution.first_missed,
-        last=caution.last_missed,
-        include_skipped=include_skipped,
-        force=force,
-    )
 
 
 def explain_deployment_refusal(reason: str, detail: Mapping[str, Any]) -> Advice | None:

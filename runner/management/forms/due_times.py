@@ -9,6 +9,7 @@ from contextlib import suppress
 from fencepost.runner.calendar import BadExpression, Occurrence, next_run
 from fencepost.runner.calendar.timing import MAX_SKIPS
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.planning.shift.moves import Placed
 from fencepost.runner.planning.shift.pauses import is_paused
@@ -35,7 +36,7 @@ def due_ms(root: Schedule, at_ms: int) -> int:
     """Return when the current definition makes an occurrence due."""
     if root.spec.shift:
         with suppress(BadExpression):
-            return moves.place(moves.stored_timing(root), root.move_state, Occurrence(at_ms)).due_ms
+            return moves.place(stored_timing(root), root.move_state, Occurrence(at_ms)).due_ms
     return at_ms
 
 
@@ -53,7 +54,7 @@ def unplanned_runs(root: Schedule) -> Iterator[Placed]:
         if root.spec.shift:
             return
         after_ms = max(after_ms, root.move_state.until_ms)
-    timing = moves.stored_timing(root)
+    timing = stored_timing(root)
     while (found := next_run(timing, after_ms)) is not None:
         after_ms = found.at_ms
         yield Placed(after_ms, after_ms)

@@ -21,20 +21,28 @@ from fencepost.runner.calendar import (
     jittered_starts_ms,
     next_run,
     occurrences,
-    timing_of,
 )
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.local_clock import format_local_time
+from fencepost.runner.calendar.periods import Span, times_within
 from fencepost.runner.calendar.pinned_zone import decode_pin
-from fencepost.runner.calendar.served_periods import surplus_times
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.due_times import past_until_ms, without_skips
 from fencepost.runner.management.forms.shifted_occurrences import explain_placement
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.shift import moves
-from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, ServedPeriod, max_lateness_ms
+from fencepost.runner.schedule_spec import (
+    LATENESS_MS,
+    Cron,
+    Every,
+    ScheduleSpec,
+    ServedPeriod,
+    at_times,
+    max_lateness_ms,
+)
 
 MAX_COUNTED: Final = 2_000
 """How many runs or days are counted to project the remaining `max_runs`."""
@@ -75,10 +83,10 @@ def occurrence_forms(
     Raises:
         BadExpression: as `occurrences`.
     """
-    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+    timing = whole_timing(row)
     remaining = _remaining_runs(row, timing, planned_ms, after_ms)
     may_have_ended = remaining is None and row.spec.max_runs is not None
-    surplus_ms = {at_ms for period in served for at_ms in surplus_times(timing, period) if at_ms > planned_ms}
+    surplus_ms = {at_ms for at_ms in _surplus_times(timing, served) if at_ms > planned_ms}
     explain = explain or blocked is not None or may_have_ended or bool(surplus_ms)
     list_forms = _shifted_forms if row.is_shifted else _calendar_forms
     omitted = _omitted_forms(row, timing, after_ms) if explain else ()
@@ -107,6 +115,16 @@ def occurrence_forms(
         yield at_ms, _with_note(form, _MAY_HAVE_ENDED) if may_have_ended and not form.skipped else form
 
 
+def _is_spliced_after(row: Schedule, after_ms: int) -> bool:
+    return row.splice is not None and after_ms < row.splice.after_ms
+
+
+def _surplus_times(timing: Timing, served: Sequence[ServedPeriod]) -> set[int]:
+    """Return the occurrences for which a change of times under an earlier release has left no room."""
+    found = {at_ms for each in served for at_ms in times_within(timing, Span(each.from_ms, each.until_ms)) or ()}
+    return found.difference(at_times(timing.trigger))
+
+
 def _calendar_forms(
     row: Schedule, timing: Timing, after_ms: int, *, explain: bool
 ) -> Iterator[tuple[int, PlannedForm]]:
@@ -120,7 +138,7 @@ def _calendar_forms(
 def _omitted_forms(row: Schedule, timing: Timing, after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
     """Yield the former time of each coming period that an edit, such as a later `start`, left without an occurrence."""
     for at_ms in (each.at_ms for each in row.omissions if each.at_ms > after_ms):
-        local = format_local_time(at_ms, timing.zone)
+        local = format_local_time(at_ms, timing.in_force(at_ms).zone)
         yield at_ms, ExplainedForm(format_timestamp(at_ms), local, None, PERIOD_OMITTED, _OMITTED)
 
 
@@ -160,13 +178,15 @@ def next_form(row: Schedule, planned_ms: int, served: Sequence[ServedPeriod] = (
     """
     spec = row.spec
     if served:
-        timing = timing_of(spec, row.anchor_ms, offsets=row.zone_offsets)
-        surplus_ms = {at_ms for period in served for at_ms in surplus_times(timing, period)}
+        timing = whole_timing(row)
+        surplus_ms = _surplus_times(timing, served)
         # Starting the search after them keeps them from counting toward `max_runs`.
         while (due := next_run(timing, planned_ms)) is not None and due.at_ms in surplus_ms:
             planned_ms = due.at_ms
     is_unbounded = spec.start_ms is None and spec.end_ms is None and spec.max_runs is None
-    is_plain = not (spec.exclude or spec.jitter_ms or row.early_spans or row.moves)
+    is_plain = not (
+        spec.exclude or spec.jitter_ms or row.early_spans or row.moves or _is_spliced_after(row, planned_ms)
+    )
     if isinstance(spec.trigger, Cron) and is_unbounded and is_plain:
         rules = (spec.timezone, row.zone_offsets, zone(spec.timezone))
         shared = _next_cron_run(spec.trigger, rules, spec.dst_gap, spec.dst_fold, planned_ms - planned_ms % MINUTE_MS)
@@ -278,7 +298,7 @@ def _start_ms(row: Schedule, timing: Timing, at_ms: int) -> int:
 
 def _local_time(timing: Timing, occurrence: Occurrence) -> str:
     """Format an occurrence's time in the schedule's time zone."""
-    return format_local_time(occurrence.at_ms, timing.zone)
+    return format_local_time(occurrence.at_ms, timing.in_force(occurrence.at_ms).zone)
 
 
 def _applied_rule(occurrence: Occurrence, start_ms: StartMs | None) -> str | None:

@@ -10,11 +10,12 @@ from msgspec.structs import replace
 from fencepost.models.once import PERIOD_HELD, PERIOD_OMITTED
 from fencepost.models.periods import RunPeriodForm, period_label
 from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm
-from fencepost.runner.calendar import BadExpression, next_run, timing_of
+from fencepost.runner.calendar import BadExpression, next_run
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, Stamp, Verdict, has_had_permit, stamp_of
 from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.planning.calendars import whole_timing
 
 MAX_HELD_AHEAD: Final = 10
 """How many coming occurrences are examined. Only a wrong clock leaves more than one of them in a held period."""
@@ -125,7 +126,7 @@ def held_ahead(commit: Commit, schedule: Schedule, root: Schedule, planned_ms: i
 def run_times(root: Schedule, after_ms: int) -> Iterator[int]:
     """Yield the times that a calendar does not skip; none if this voter's time zone data cannot give them."""
     try:
-        timing = timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets)
+        timing = whole_timing(root)
         while (found := next_run(timing, after_ms)) is not None:
             after_ms = found.at_ms
             yield after_ms

@@ -21,7 +21,8 @@ _NOT_MOVED: Final = "not shifted, because one of its two times had passed when `
 
 
 def explain_placement(timing: Timing, placed: Placed) -> ExplainedForm:
-    at, local = format_timestamp(placed.at_ms), format_local_time(placed.at_ms, timing.zone)
+    zone = timing.in_force(placed.at_ms).zone
+    at, local = format_timestamp(placed.at_ms), format_local_time(placed.at_ms, zone)
     if placed.skipped is not None:
         return ExplainedForm(at, local, _rule_of_skip(placed), placed.skipped, _explain_skip(timing, placed.skipped))
     if placed.due_ms == placed.at_ms:
@@ -31,7 +32,7 @@ def explain_placement(timing: Timing, placed: Placed) -> ExplainedForm:
         at, local, "shift", None, "its date is excluded" if is_excluded(timing, placed.at_ms) else None
     )
     return replace(
-        form, shifted_to=format_timestamp(placed.due_ms), shifted_local=format_local_time(placed.due_ms, timing.zone)
+        form, shifted_to=format_timestamp(placed.due_ms), shifted_local=format_local_time(placed.due_ms, zone)
     )
 
 

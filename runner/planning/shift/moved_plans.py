@@ -10,6 +10,7 @@ from fencepost.runner.calendar import ForcedSkip, Timing, jittered_starts_ms
 from fencepost.runner.calendar.shifting import local_day
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Moved
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.planning.late_starts import late_deadline_ms, may_start
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.planning.shift.moves import Placed
@@ -50,7 +51,7 @@ def plan_moved(
     due_ms = next_due_ms(row)
     if due_ms is None or due_ms > now_ms:
         return None, True
-    timing = moves.stored_timing(row)
+    timing = stored_timing(row)
     planned, following = _due_occurrences(row, timing, now_ms)
     reasons = {each.at_ms: _skip_reason(row, each, now_ms, cutoffs_ms) for each in planned}
     late_ms = min(now_ms, behind_ms or now_ms) - LATENESS_MS

@@ -9,9 +9,10 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
-from fencepost.runner.calendar import Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar import Occurrence, Timing, occurrences
 from fencepost.runner.calendar.shifting import is_excluded, local_day, moved_ms
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, Moves
 
 Reason = Literal["excluded", "dst_gap", "no_business_day", "shift_removed", "restored"]
@@ -29,10 +30,6 @@ class Placed(NamedTuple):
     at_ms: int
     due_ms: int
     skipped: Reason | None = None
-
-
-def stored_timing(row: Schedule) -> Timing:
-    return timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
 
 
 def placements(row: Schedule, after_ms: int) -> Iterator[Placed]:
@@ -119,7 +116,8 @@ def _own_occurrences(row: Schedule, timing: Timing, after_ms: int) -> Iterator[O
 def _unless_lost(row: Schedule, moves: Moves, placed: Placed) -> Placed:
     """Skip an undecided occurrence that an earlier definition placed before a restore, wherever it would move now."""
     if row.watermark_ms < placed.at_ms <= moves.lost_until_ms and not row.spec.is_delivery:
-        return Placed(placed.at_ms, min(placed.due_ms, moves.edited_ms), "restored")
+        reachable_ms = placed.at_ms - MAX_MOVE_MS  # no plan reaches further ahead
+        return Placed(placed.at_ms, min(placed.due_ms, max(moves.edited_ms, reachable_ms)), "restored")
     return placed
 
 

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.planning.shift.moves import Placed, due_until_ms, place, placements, stored_timing
+from fencepost.runner.planning.calendars import stored_timing
+from fencepost.runner.planning.shift.moves import Placed, due_until_ms, place, placements
 from fencepost.runner.schedule_spec import MAX_MOVE_MS
 
 

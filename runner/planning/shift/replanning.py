@@ -12,21 +12,23 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.shift import PARTLY_PAUSED, SHIFT_REMOVED
-from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
-from fencepost.runner.calendar.shifting import end_of_day_ms, is_excluded, local_day, moved_ms
-from fencepost.runner.checkpoint.apply.schedules.first_watermark import keeps_planning, planning_start
-from fencepost.runner.checkpoint.ops import VERSION
-from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences
+from fencepost.runner.calendar.shifting import is_excluded, moved_by
+from fencepost.runner.checkpoint.apply.schedules.first_watermark import keeps_planning
+from fencepost.runner.checkpoint.ops.schedule_ops import Cutover, Replanned
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.planning.calendars import edited_row, stored_timing
 from fencepost.runner.planning.shift import moves as placing
 from fencepost.runner.planning.shift.pauses import is_paused, unexcused
-from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, MissedReason, Moves, PauseStart, ScheduleSpec
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, MissedReason, Moves, PauseStart, ScheduleSpec, at_times
 
-DAY_MS: Final = 86_400_000
+_TIME_KEYS: Final = ("trigger", "timezone", "dst_gap", "dst_fold")
 
 
-def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) -> Replanned:
+def replan(
+    row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int, cutover: Cutover | None = None
+) -> Replanned:
     """Return where planning continues once `spec` has replaced or revived `row`, or created a schedule.
 
     In the result's `moves`, `overdue` has the occurrences that were still to come, and whose new time has passed.
@@ -34,18 +36,18 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     Raises:
         BadExpression: `spec` is invalid.
     """
-    start = planning_start(spec, row, replace(head, now_ms=now_ms), VERSION)
-    timing = timing_of(spec, start.anchor_ms, start.defined_ms, offsets=None if row is None else row.zone_offsets)
-    watermark_ms = 0 if row is None else row.watermark_ms
-    passed_ms = _moved_by(timing, max(watermark_ms, now_ms), now_ms)
+    edited = edited_row(row, spec, replace(head, now_ms=now_ms), cutover)
+    timing = stored_timing(edited)
+    watermark_ms = max(0 if row is None else row.watermark_ms, 0 if cutover is None else cutover.planned_ms)
+    passed_ms = moved_by(timing, max(watermark_ms, now_ms), now_ms)
     moves, coming_ms = (Moves(edited_ms=now_ms), []) if row is None else _survey(row, head, now_ms, passed_ms)
     lost_ms: list[int] = []
     if head.restored_ms is not None:  # the lost cluster may have had this very definition
-        lost_ms = _moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
+        lost_ms = moved_by(timing, max(watermark_ms, head.restored_ms), head.restored_ms)
         lost_ms += [] if row is None else _no_longer_waiting(row, timing, moves, head.restored_ms)
         moves = replace(moves, lost_until_ms=max([moves.lost_until_ms, *lost_ms]))
     displaced_ms = _displaced(row, timing, moves, passed_ms)
-    moves = _with_unmoved(row, spec, timing, moves, passed_ms)
+    moves = _with_unmoved(row, spec, moves, passed_ms)
     moves = replace(moves, carried=tuple(sorted({*moves.carried, *displaced_ms})))
     passed_ms = [at_ms for at_ms in passed_ms if at_ms > moves.unmoved_until_ms]
     decided_ms = max(watermark_ms, now_ms, 0 if spec.is_delivery else moves.lost_until_ms)
@@ -64,21 +66,16 @@ def replan(row: Schedule | None, spec: ScheduleSpec, head: Head, now_ms: int) ->
     recorded += (Missed(at_ms, at_ms, 1, "missed_window") for at_ms in displaced_ms if at_ms in overdue_ms)
     removed = () if spec.shadow else tuple(recorded)
     identity = (spec.schedule_id, 0) if row is None else (row.schedule_id, row.definition_revision)
-    if row is not None and keeps_planning(spec, row):
+    if row is not None and _keeps_planning(spec, row, cutover):
         return Replanned(*identity, watermark_ms, moves, removed)
+    return Replanned(*identity, *_pass_over(moves, max([edited.watermark_ms, *passed_ms])), removed)
 
-    from_ms = start.watermark_ms
-    left_out_ms: list[int] = []
-    served_until_ms = 0
-    if row is not None and row.deleted_ms is None and not has_same_times(spec, row):
-        taken_ms = _taken_until_ms(row, timing, moves, now_ms)
-        from_ms = max(from_ms, taken_ms)
-        served_until_ms = taken_ms if moves.carried else 0  # those dates keep their former times, even in a pause
-        served_until_ms = max(served_until_ms, taken_ms if row.enabled else _paid_ahead_until_ms(row, timing))
-        is_planning = not (_is_idle(row) or spec.shadow)
-        left_out_ms = [at_ms for at_ms in passed_ms if is_planning and at_ms > from_ms and at_ms not in overdue_ms]
-    skipped = (*removed, *(Missed(at_ms, at_ms, 1, "retimed") for at_ms in left_out_ms))
-    return Replanned(*identity, *_pass_over(moves, max([from_ms, *passed_ms])), skipped, served_until_ms)
+
+def _keeps_planning(spec: ScheduleSpec, row: Schedule, cutover: Cutover | None) -> bool:
+    """A cutover changes no time that has passed, unless `at` adds one."""
+    if cutover is not None and not at_times(spec.trigger):
+        row = replace(row, spec=replace(row.spec, **{key: getattr(spec, key) for key in _TIME_KEYS}))
+    return keeps_planning(spec, row)
 
 
 def replan_resumption(row: Schedule, head: Head, resumed_ms: int) -> Replanned:
@@ -144,27 +141,15 @@ def _has_unmoved(timing: Timing, moves: Moves, after_ms: int) -> bool:
     return any(placing.place(timing, moves, each).skipped is None for each in unmoved)
 
 
-def _with_unmoved(row: Schedule | None, spec: ScheduleSpec, new: Timing, moves: Moves, passed_ms: list[int]) -> Moves:
+def _with_unmoved(row: Schedule | None, spec: ScheduleSpec, moves: Moves, passed_ms: list[int]) -> Moves:
     """Set the time up to which occurrences do not move. `passed_ms` has those that would move into the past."""
     now_ms = moves.edited_ms
     if not spec.shift:  # planning will pass over to `until_ms`, which must not hide a coming time
         return replace(moves, unmoved_until_ms=min(moves.unmoved_until_ms, now_ms))
     if row is not None and row.spec.shift and (row.deleted_ms is None or row.was_pruned):
-        return (
-            moves if has_same_times(spec, row) else replace(moves, unmoved_until_ms=_unmoved_dates_until_ms(row, new))
-        )
+        return moves
     moves = replace(moves, unmoved_until_ms=max([now_ms, *passed_ms]))  # what is past may have been paid by hand
     return moves if row is None else _without_stranded(row, moves)
-
-
-def _unmoved_dates_until_ms(row: Schedule, new: Timing) -> int:
-    """Return `unmoved_until_ms` after a retiming. A date that was left unmoved stays so at a later time of day."""
-    until_ms = row.move_state.unmoved_until_ms
-    with suppress(BadExpression):  # as in `_survey`
-        old = replace(placing.stored_timing(row), defined_ms=None)
-        recent = takewhile(lambda each: each.at_ms <= until_ms, occurrences(old, until_ms - 2 * DAY_MS))
-        return max([until_ms, *(end_of_day_ms(new, local_day(old, each.at_ms)) for each in recent)])
-    return until_ms
 
 
 def _stranded(moves: Moves, timing: Timing) -> list[int]:
@@ -190,7 +175,7 @@ def _without_stranded(row: Schedule, moves: Moves) -> Moves:
     `unmoved_until_ms` prevents that for past nominal times. The later ones stay carried.
     """
     with suppress(BadExpression):  # as in `_survey`
-        stranded_ms = _stranded(moves, placing.stored_timing(row))
+        stranded_ms = _stranded(moves, stored_timing(row))
         carried = tuple(at_ms for at_ms in moves.carried if at_ms not in stranded_ms or at_ms > moves.edited_ms)
         return replace(moves, carried=carried, overdue=tuple(at_ms for at_ms in moves.overdue if at_ms in carried))
     return moves
@@ -244,52 +229,8 @@ def _due_by(row: Schedule, after_ms: int, due_ms: int) -> Iterator[int]:
     return (each.at_ms for each in takewhile(lambda each: each.due_ms <= due_ms, placed))
 
 
-def _moved_by(timing: Timing, after_ms: int, due_ms: int) -> list[int]:
-    """Return the nominal times after `after_ms` that move to `due_ms` or earlier."""
-    if timing.shift is None or timing.shift.to == "next":
-        return []
-    found_ms = []
-    for each in takewhile(lambda each: each.at_ms <= due_ms + MAX_MOVE_MS, occurrences(timing, after_ms)):
-        to_ms = moved_ms(timing, each.at_ms)
-        if (to_ms or each.at_ms) <= due_ms:
-            found_ms.append(each.at_ms)
-        elif to_ms is not None and to_ms > due_ms + 2 * DAY_MS:
-            break  # no later occurrence moves to an earlier date
-    return found_ms
-
-
 def _due_ms(timing: Timing, moves: Moves, at_ms: int) -> int:
     return placing.place(timing, moves, Occurrence(at_ms)).due_ms
-
-
-def taken_until_ms(row: Schedule, new: Timing, head: Head, now_ms: int) -> int:
-    """Return the nominal time up to which a retiming adds no occurrence, because the date has one already; else 0."""
-    moves, _ = _survey(row, head, now_ms)
-    return _taken_until_ms(row, new, moves, now_ms)
-
-
-def _taken_until_ms(row: Schedule, new: Timing, moves: Moves, now_ms: int) -> int:
-    """Return the end of the last nominal date whose occurrence waits or has moved. New times must not add another."""
-    with suppress(BadExpression):  # as in `_survey`
-        old = placing.stored_timing(row)
-        # In a pause, an occurrence that has fallen due ahead of its nominal time is still undecided.
-        until_ms = max(now_ms, placing.due_until_ms(row, now_ms) if row.enabled else row.watermark_ms)
-        placed = placing.placements(row, now_ms - 2 * DAY_MS) if row.spec.shift else ()
-        recent = takewhile(lambda each: each.at_ms <= until_ms, placed)
-        # One that was planned ahead of its time has moved, even if its holiday has been withdrawn since.
-        moved = (each for each in recent if each.due_ms != each.at_ms or now_ms < each.at_ms <= row.watermark_ms)
-        taken_ms = [*moves.carried, *(each.at_ms for each in moved)]
-        if taken_ms:
-            return end_of_day_ms(new, local_day(old, max(taken_ms)))
-    return 0
-
-
-def _paid_ahead_until_ms(row: Schedule, new: Timing) -> int:
-    """Return the end of the last date that was planned ahead of a pause, or 0. Its run may have been pruned."""
-    if row.spec.shift and row.watermark_ms > (row.paused_ms or 0):
-        with suppress(BadExpression):  # as in `_survey`
-            return end_of_day_ms(new, local_day(placing.stored_timing(row), row.watermark_ms))
-    return 0
 
 
 def _pass_over(moves: Moves, from_ms: int) -> tuple[int, Moves]:

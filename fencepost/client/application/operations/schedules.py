@@ -80,6 +80,7 @@ class ScheduleOperations(BaseOperations):
         cron: str | None = None,
         every: Duration | None = None,
         force: bool = False,
+        immediately: bool = False,
         key: str | None = None,
         **settings: Unpack[PutScheduleOptions],
     ) -> Steps[ApplyResult]:
@@ -87,7 +88,7 @@ class ScheduleOperations(BaseOperations):
 
         Args:
             task: as in `submit`, like `args`, `run_timeout` and `retry_on`. Use a name if `params` supply an argument.
-            force: as in `apply`.
+            force: as in `apply`, like `immediately`.
             settings: other keys of a schedule file, such as `timezone`, `jitter="5m"` or `webhook={"endpoint": "crm"}`.
                 The server validates them.
 
@@ -105,21 +106,28 @@ class ScheduleOperations(BaseOperations):
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():
             raise TypeError(f"{min(repeated)} is already set by another argument; remove it")
-        return self.apply({"schedules": [fields | without_none(settings)]}, force=force, key=key)
+        definitions = {"schedules": [fields | without_none(settings)]}
+        return self.apply(definitions, force=force, immediately=immediately, key=key)
 
     def apply(
-        self, definitions: Mapping[str, object], *, force: bool = False, key: str | None = None
+        self,
+        definitions: Mapping[str, object],
+        *,
+        force: bool = False,
+        immediately: bool = False,
+        key: str | None = None,
     ) -> Steps[ApplyResult]:
         """Create or update a dictionary of `schedules`, `endpoints`, `notify`, `pools` and `calendars` atomically.
 
         Args:
             force: apply although it would repeat work that is not idempotent, or lose required work without a record.
                 Otherwise that raises `Refused`, whose message has the fix.
+            immediately: make new times take effect at once, even if that repeats or leaves out a period.
         """
         if isinstance(schedules := definitions.get("schedules"), list | tuple):
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
         converted = with_durations(definitions)
-        call = api.apply(msgspec.Raw(to_json(converted)), force=force)
+        call = api.apply(msgspec.Raw(to_json(converted)), force=force).with_query(immediately=immediately)
         return self.with_task_notes(call, self._change_checking_bytes(call.with_query(source="client"), key))
 
     @staticmethod

@@ -12,6 +12,7 @@ _FLAGS: Final = {
     "strict": "also refuse an apply that infers a rename, or only might repeat or drop work",
     "yes": "prune without asking for confirmation",
     "force": "apply although it would repeat work that is not idempotent, or lose required work without a record",
+    "immediately": "make new times take effect at once, even if that repeats or leaves out a period",
 }
 _VALUES: Final = {
     "set": "name of the set that owns these definitions; needed if two projects share a namespace",

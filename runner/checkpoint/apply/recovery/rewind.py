@@ -86,6 +86,7 @@ _EXPIRED_JOBS: Final = (
     " AND IIF(:stay_due, revision > :restore_revision AND IFNULL(overrides, '') = '', created_ms > IFNULL(:restored, 0))"
     f" AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
 )
+_FORMER_UNTIL_MS: Final = "json_extract(former_times, '$.former[#-1].until_ms')"
 
 
 def _moved(*columns: str) -> str:
@@ -127,6 +128,12 @@ _MOVE_BACK: Final = (
         " AND MAX(anchor_ms, IFNULL(defined_ms, 0), IFNULL(paused_ms, 0), IFNULL(open_pause_ms, 0), IFNULL(held_ms, 0),"
         " IFNULL(well_ms, 0)) > :to"
     ),
+    # A change of times that was made under the wrong clock takes effect at once. An earlier one keeps its cutover.
+    (
+        f"UPDATE schedules SET former_times = NULL, {_capped('retimed_ms')}, revision = :revision"
+        " WHERE json_extract(former_times, '$.edited_ms') > :to"
+    ),
+    f"UPDATE schedules SET retimed_ms = {_FORMER_UNTIL_MS} WHERE {_FORMER_UNTIL_MS} > retimed_ms",
     (
         f"UPDATE schedules SET overdue_ms = {EXPECTED_MS}, revision = :revision"
         f" WHERE overdue_ms IS NULL AND deleted_ms IS NULL AND {EXPECTED_MS} > :to"

@@ -3,9 +3,12 @@
 from bisect import bisect_right
 from typing import Final, NamedTuple
 
+from msgspec import json
+
 from fencepost.runner.checkpoint.apply.dependants.dependency_edits import keeps_upstream
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.schedule_ops import Cutover
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.schedule_spec import AnyOf, At, Every, ScheduleSpec, at_times, max_lateness_ms
@@ -22,11 +25,15 @@ class PlanningStart(NamedTuple):
     defined_ms: int | None
 
 
-def planning_start(spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int) -> PlanningStart:
+def planning_start(
+    spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int, cutover: Cutover | None = None
+) -> PlanningStart:
     """Return the watermark, interval anchor and definition time for a definition applied now.
 
     From cluster version 2, an edit that leaves the calendar alone keeps the stored values.
     """
+    if cutover is not None:
+        return PlanningStart(max(watermark_ms(spec, stored, head), cutover.planned_ms), cutover.anchor_ms, head.now_ms)
     anchor_ms = -(-head.now_ms // 1000) * 1000
     if stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger:
         if Feature.EDIT_KEEPS_PLANNING.is_in(version) and keeps_planning(spec, stored):
@@ -34,6 +41,13 @@ def planning_start(spec: ScheduleSpec, stored: Schedule | None, head: Head, vers
         if Feature.EDIT_KEEPS_PLANNING.is_in(version) or isinstance(spec.trigger, Every):
             anchor_ms = stored.anchor_ms
     return PlanningStart(watermark_ms(spec, stored, head), anchor_ms, head.now_ms)
+
+
+def former_times_after(spec: ScheduleSpec, stored: Schedule | None, cutover: Cutover | None) -> str | None:
+    """Return `Schedule.former_times` once a definition is applied."""
+    if cutover is not None:
+        return json.encode(cutover.splice).decode()
+    return stored.former_times if stored is not None and has_same_times(spec, stored) else None
 
 
 def keeps_planning(spec: ScheduleSpec, stored: Schedule) -> bool:

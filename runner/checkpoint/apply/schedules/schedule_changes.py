@@ -40,11 +40,12 @@ from fencepost.runner.checkpoint.apply.runs.write_run import insert_run
 from fencepost.runner.checkpoint.apply.schedules import first_watermark, write_schedules
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import NO_DIGEST, Edit, tombstone_spec
 from fencepost.runner.checkpoint.apply.shift import moves
+from fencepost.runner.checkpoint.apply.shift.lost_moves import extend_lost_history
 from fencepost.runner.checkpoint.apply.webhooks import endpoints
 from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Replanned, Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Replanned, Review, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.once import with_force, with_named_time, with_replaced_time
@@ -167,6 +168,15 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
     return _check_dependencies(commit, edits, found) or ApplyPlan(changed_pools, changed_endpoints, edits, found)
 
 
+def _is_outdated(commit: Commit, edit: Edit, review: Review | None) -> bool:
+    """Return whether an edit changes times that are not those from which the owner found its cutover."""
+    if review is None or not commit.has(Feature.CUTOVERS):
+        return False
+    if edit.stored is None or edit.stored.definition_revision <= review.revision:
+        return False
+    return edit.cutover is not None or not has_same_times(edit.spec, edit.stored)
+
+
 def _check_dependencies(commit: Commit, edits: Sequence[Edit], found: Deployment) -> OpResult | None:
     """Return the refusal of the first invalid dependency that an apply would leave, or None."""
     db, gone = commit.tables, GoneNames(commit.tables, found)
@@ -194,7 +204,8 @@ def apply(commit: Commit, op: Apply) -> OpResult:
         _store_removals(commit, found.first_step, replanned)
         return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal)})
     moved_edits = [edit for edit in plan.edits if edit.needs_replanning]
-    if not all(moves.is_current(replanned.get(edit.schedule_id), edit.stored) for edit in moved_edits):
+    are_replanned = all(moves.is_current(replanned.get(edit.schedule_id), edit.stored) for edit in moved_edits)
+    if not are_replanned or any(_is_outdated(commit, edit, op.review or None) for edit in plan.edits):
         return _refused("stale_plan")
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         _store_pools(commit, limits, principal)
@@ -218,10 +229,18 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     store_omissions(commit, plan.edits, found.omitted)
     for edit in moved_edits:
         moves.store_replanned(commit, replanned[edit.schedule_id], edit.stored)
+    _store_lost_times(commit, plan.edits)
     recheck.withdraw_retries_of(commit, _edited_to_false(plan.edits))
     if found.cautions:  # stored with the result, so that the retry of a lost response still warns
         detail["cautions"] = msgspec.to_builtins(found.cautions)
     return OpResult("done", detail=detail)
+
+
+def _store_lost_times(commit: Commit, edits: Sequence[Edit]) -> None:
+    """Have the planner skip the former occurrences whose work the new times may have done before a restore."""
+    for edit in edits:
+        if edit.cutover is not None and edit.cutover.lost_until_ms:
+            extend_lost_history(commit, edit.schedule_id, edit.cutover.lost_until_ms)
 
 
 def _edited_to_false(edits: Sequence[Edit]) -> list[str]:
@@ -401,6 +420,8 @@ def _build_edit(
     """Compare a definition with its row."""
     exact, ordered = commit.has(Feature.EXACT_EDITS), commit.has(Feature.ORDERED_ARGUMENTS)
     keys = [] if stored is None else changed_keys(stored.spec, spec, exact=exact, ordered=ordered)
+    if (cutover := op.cutovers.get(spec.qualified_name)) is not None:
+        keys = keys or ["cutover"]  # the same definition again, to take effect immediately
     source, applied_with = owner_after(op, stored, source)
     if stored is not None and _may_keep_upstream(commit, stored, spec):
         stored = upstreams.row_to_compare(stored, spec, renames)
@@ -410,13 +431,16 @@ def _build_edit(
         return edit
     former_targets = former_targets_after(op, spec, stored, is_inferred=spec.full_name in found.inferred)
     left_out_ms = found.left_out_ms.get(spec.qualified_name)
-    if stored is not None and has_same_times(spec, stored):
+    if stored is not None and has_same_times(spec, stored) and cutover is None:
         left_out_ms = stored.left_out_ms
-    edit = msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
+    edit = msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms, cutover=cutover)
     edit = msgspec.structs.replace(edit, required_times=found.retimed_times(spec))
     if not commit.has(Feature.RECORDED_DEPENDANTS) or edit.outcome == "unchanged":
         return edit
-    edit = msgspec.structs.replace(edit, served=served_after(commit, op.review or None, found, spec, stored))
+    served = served_after(commit, op.review or None, found, spec, stored)
+    if stored is not None and cutover is not None and cutover.splice.until_ms > commit.now_ms:
+        served = stored.served  # they belong to the former times, which stay
+    edit = msgspec.structs.replace(edit, served=served)
     is_replacement = spec.full_name in found.replaced
     until_ms = predecessors.until_ms_after(
         commit.tables,

@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.apply.schedules import first_watermark
 from fencepost.runner.checkpoint.apply.schedules.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
+from fencepost.runner.checkpoint.ops.schedule_ops import Cutover, RequireByTask
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import occurrence, zone_history
 from fencepost.runner.checkpoint.states.resolution import is_done
@@ -51,6 +51,7 @@ _DEFINED: Final = (
     "predecessor_until_ms",
     "served",
     "former_zones",
+    "former_times",
 )
 _COVERAGE: Final = occurrence.Coverage._fields
 """Columns that are null before `Feature.COVERAGE`. Until then, an apply also keeps `paused_ms` and `deleted_digest`."""
@@ -99,6 +100,7 @@ class Edit(Struct, frozen=True, gc=False):
     predecessor_until_ms: int | None = None
     served: str | None = None
     applied_with: str | None = None
+    cutover: Cutover | None = None
 
     @property
     def renamed_from(self) -> str | None:
@@ -256,27 +258,34 @@ def _row(
     return (
         *(spec.schedule_id, spec.namespace, enabled, resume_ms, spec.name, _encode(commit, spec), digest),
         *(overlap.concurrency_limit(spec), listens_of(spec), *expected.values(), commit.revision, commit.revision),
-        *first_watermark.planning_start(spec, stored, commit.head, commit.version),
+        *first_watermark.planning_start(spec, stored, commit.head, commit.version, edit.cutover),
         *edit.labels,
         edit.left_out_ms,
         edit.predecessor_until_ms,
         edit.served,
-        _former_zones(commit, db, spec, stored),
-        *(
-            occurrence.coverage_after(spec, stored, commit.now_ms, has_recorded_pause=handover.has_recorded_pause)
-            if commit.has(Feature.COVERAGE)
-            else (None, None, None)
-        ),
+        _former_zones(commit, db, edit),
+        first_watermark.former_times_after(spec, stored, edit.cutover),
+        *(_coverage(commit, edit, handover) if commit.has(Feature.COVERAGE) else (None, None, None)),
     )
 
 
-def _former_zones(commit: Commit, db: sqlite3.Connection, spec: ScheduleSpec, stored: Schedule | None) -> str | None:
-    if stored is None or spec.is_rule or not commit.has(Feature.LOCAL_TIMES):
-        return None
-    if occurrence.has_same_times(spec, stored):
-        return stored.former_zones
-    upstream = coverage.upstream_of(db, stored)
-    return zone_history.former_zones_after_retiming(stored, upstream, commit.now_ms, commit.version)
+def _coverage(commit: Commit, edit: Edit, handover: Handover) -> occurrence.Coverage:
+    is_recorded = handover.has_recorded_pause
+    covered = occurrence.coverage_after(edit.spec, edit.stored, commit.now_ms, has_recorded_pause=is_recorded)
+    if edit.cutover is None:
+        return covered
+    return covered._replace(retimed_ms=max(commit.now_ms, edit.cutover.splice.until_ms))
+
+
+def _former_zones(commit: Commit, db: sqlite3.Connection, edit: Edit) -> str | None:
+    stored, splice = edit.stored, edit.cutover and edit.cutover.splice
+    if splice is None:
+        if stored is None or edit.spec.is_rule or not commit.has(Feature.LOCAL_TIMES):
+            return None
+        if occurrence.has_same_times(edit.spec, stored):
+            return stored.former_zones
+    upstream = None if stored is None else coverage.upstream_of(db, stored)
+    return zone_history.former_zones_after_retiming(stored, upstream, commit.now_ms, commit.version, splice)
 
 
 def pause_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> tuple[bool, int | None]:

@@ -190,13 +190,6 @@ def count_of_work(db: sqlite3.Connection, namespace: str, work: str) -> int:
     return count
 
 
-def has_long_range(db: sqlite3.Connection, namespace: str, schedule_id: str) -> bool:
-    """Return whether one of a schedule's oldest 1,000 entries is a skip range with times between its two ends."""
-    oldest_entries = f"SELECT count FROM outstanding INDEXED BY outstanding_of_work WHERE {_OF_WORK} LIMIT 1000"
-    query = f"SELECT 1 FROM ({oldest_entries}) WHERE count > 2 LIMIT 1"
-    return db.execute(query, (namespace, schedule_id)).fetchone() is not None
-
-
 def count_kept_runs(db: sqlite3.Connection, namespace: str, schedule_id: str) -> int:
     """Return how many of a schedule's finished scheduled runs are outstanding."""
     query = f"SELECT IFNULL(SUM(kept_runs), 0) FROM outstanding_totals WHERE {_OF_WORK}"

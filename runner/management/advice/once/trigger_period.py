@@ -23,6 +23,8 @@ from fencepost.models.once import (
 from fencepost.models.params import ParamValue
 from fencepost.models.periods import period_argument, period_label
 from fencepost.runner.calendar import next_run, occurrences
+from fencepost.runner.calendar.due_twice import day_of
+from fencepost.runner.calendar.periods import before_date_ms
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.once import holders, local_days
 from fencepost.runner.checkpoint.apply.once.failures import is_work_of_period
@@ -111,13 +113,11 @@ class TriggerPeriod:
 
     def calendar_time_ms(self) -> int | None:
         """Return the trigger's time in the period; None if it has none, or that is excluded."""
-        if self._timing is None:
+        if (timing := self._timing) is None:
             return None
-        zone = self._timing.zone
-        first_ms = int(datetime.combine(self.dates.first, time(), zone).timestamp()) * 1_000
         within = takewhile(
-            lambda each: datetime.fromtimestamp(each.at_ms // 1_000, zone).date() <= self.dates.last,
-            islice(occurrences(self._timing, first_ms - 1), MAX_EXAMINED),
+            lambda each: day_of(timing, each.at_ms) <= self.dates.last,
+            islice(occurrences(timing, before_date_ms(timing, self.dates.first)), MAX_EXAMINED),
         )
         return next((each.at_ms for each in within if each.skipped != "excluded"), None)
 
@@ -157,8 +157,7 @@ class TriggerPeriod:
         """Return the first date of the next period that has an occurrence."""
         if self._timing is None:
             return None
-        midnight = datetime.combine(self.dates.last + timedelta(days=1), time(), self._timing.zone)
-        found = next_run(self._timing, int(midnight.timestamp()) * 1_000 - 1)
+        found = next_run(self._timing, before_date_ms(self._timing, self.dates.last + timedelta(days=1)))
         return None if found is None else period_dates(self.once.per, self.date_of_time(found.at_ms)).first
 
     def unrecorded_time_ms(self) -> int | None:

@@ -56,7 +56,6 @@ from fencepost.runner.management.advice.once import period_holders
 from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.outstanding.skip_times import first_backfilled_ms, nth_occurrence_ms
-from fencepost.runner.management.advice.outstanding.surplus import advise_on_surplus
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.advice.rerun.known_repeats import (
@@ -81,6 +80,10 @@ MAX_GROUPS: Final = 100
 FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
+_SURPLUS: Final = (
+    "Check whether that period's work was done. If it was not, or if this was meant as a further run,"
+    " backfill it with --force; otherwise resolve it as not needed."
+)
 _OVERRIDES: Final = "If it was not done, `fencepost docs jobs/run-work-again#overrides` explains how to run it."
 _UPSTREAM_SETTLED: Final = "Its upstream's work was done by another run or resolved as done, which did not start it."
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
@@ -396,7 +399,7 @@ def _advise_override(
     blocker = _find_blocker(db, schedule, skip) if is_covered else None
     awaits_decision = blocker is not None and is_outstanding(blocker[1])
     if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
-        return _Advice(advise_on_surplus(db, schedule, skip, version), None, _caution_reasons_for("repeats_period"))
+        return _Advice(_SURPLUS, None, _caution_reasons_for("repeats_period"))
     return _Advice(_OVERRIDES, None, doubt)
 
 

@@ -3,9 +3,10 @@
 import sqlite3
 from itertools import islice
 
-from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, next_occurrence, next_run, occurrences
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.planning.calendars import whole_timing
 
 
 def first_backfilled_ms(
@@ -17,7 +18,7 @@ def first_backfilled_ms(
     if schedule.moves is not None:  # after `shift`, an outstanding occurrence is owed although its date is excluded
         return skip.first_ms
     try:
-        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        timing = whole_timing(schedule)
         found = next_run(timing, skip.first_ms - 1) if has_known_times else None
         times_ms = [found.at_ms] if found is not None and found.at_ms <= skip.last_ms else []
         for end_ms in (skip.first_ms, skip.last_ms):  # these run even if the calendar no longer has them
@@ -32,7 +33,7 @@ def first_backfilled_ms(
 
 def nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
     try:
-        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        timing = whole_timing(schedule)
         return max((each.at_ms for each in islice(occurrences(timing, first_ms - 1), n)), default=first_ms)
     except BadExpression:
         return first_ms

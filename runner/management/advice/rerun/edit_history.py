@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import json
 
-from fencepost.models.facts import Fact, ValueChange
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.access.value_changes import ELLIPSIS
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
@@ -54,12 +54,6 @@ def edits_since(db: sqlite3.Connection, schedule: Schedule, since_ms: int, now_m
     keys = [change.key for fact in facts for change in fact.changes or ()]
     is_expired = since_ms < now_ms - RETENTION_MS
     return Edits(keys_of_work(keys), is_incomplete=is_expired or not _are_complete(facts))
-
-
-def changes_since(db: sqlite3.Connection, schedule: Schedule, since_ms: int) -> list[ValueChange] | None:
-    """Return the values that edits have changed, oldest first; None if the audit log lacks some."""
-    facts = _read_edits(db, schedule, max(since_ms, coverage_of(schedule).created_ms))
-    return [change for fact in facts for change in fact.changes or ()] if _are_complete(facts) else None
 
 
 def _read_edits(db: sqlite3.Connection, schedule: Schedule, since_ms: int) -> list[Fact]:

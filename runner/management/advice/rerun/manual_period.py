@@ -5,13 +5,15 @@ from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from itertools import islice, takewhile
 from typing import Final
 
-from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, Timing, occurrences
+from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Unit, local_date, period_of, unit_of
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.local_dates import period_dates
 from fencepost.runner.owner.local_times import occurrence_offset_s, run_offset_s
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.schedule_spec import Manual
 
 MAX_OCCURRENCES: Final = 200
@@ -112,13 +114,13 @@ class ManualPeriod:
             return True
         within = takewhile(lambda each: self.span.covers(each.at_ms), occurrences(self.timing, self.span.start_ms - 1))
         times_ms = (each.at_ms for each in islice(within, MAX_OCCURRENCES) if each.skipped is None)
-        return any(datetime.fromtimestamp(at_ms // 1000, self._zone).date() != day for at_ms in times_ms)
+        return any(day_of(self.timing, at_ms) != day for at_ms in times_ms)
 
 
 def read_timing(root: Schedule) -> Timing | None:
     """Return None if the installed tzdata cannot evaluate the schedule's calendar."""
     try:
-        timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
+        timing = stored_timing(root)
         _ = timing.zone
     except BadExpression:
         return None

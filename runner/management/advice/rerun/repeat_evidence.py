@@ -361,7 +361,7 @@ def _evidence_of_schedule(head: Head, chain: Chain, since_ms: int, at_ms: int) -
     """Return the reasons for which another run may have done work that was due at `at_ms`, without a record of it."""
     schedule, root = chain[0], chain[-1]
     retimed = filter(_was_retimed, (schedule, root))  # a dependant has the times of its root
-    retimed_ms = max((coverage_of(each).retimed_ms for each in retimed), default=None)
+    retimed_ms = max(map(_last_retiming_ms, retimed), default=None)
     # Only retention deletes manual runs, whereas `keep` also advances `pruned_before_ms`.
     is_past_retention = at_ms + schedule.spec.retention_s * 1_000 <= head.now_ms
     return Evidence(
@@ -369,6 +369,11 @@ def _evidence_of_schedule(head: Head, chain: Chain, since_ms: int, at_ms: int) -
         retimed_ms=_if_since(retimed_ms, since_ms),
         is_pruned=is_past_retention and _if_since(schedule.pruned_before_ms, at_ms) is not None,
     )
+
+
+def _last_retiming_ms(schedule: Schedule) -> int:
+    """Return when the edit was applied. Its cutover may still be to come."""
+    return coverage_of(schedule).retimed_ms if schedule.splice is None else schedule.splice.edited_ms
 
 
 def _was_retimed(schedule: Schedule) -> bool:

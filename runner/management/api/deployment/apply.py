@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.apply.schedules.schedule_changes import ApplyPl
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -42,7 +43,7 @@ from fencepost.runner.management.deployment.report import Refusal, Report
 from fencepost.runner.management.deployment.review import pause_before_check, review_apply
 from fencepost.runner.management.deployment.validation import build_operation
 from fencepost.runner.management.deployment.wording import describe_cautions
-from fencepost.runner.schedule_spec import After
+from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
 
@@ -155,16 +156,21 @@ def _advise(report: Report | None, commit: Commit, result: Mapping[str, Any]) ->
     # The result lacks the cautions of a large apply's earlier steps.
     found = [] if report is None else report.cautions(omit_recorded=True)
     cautions = list(dict.fromkeys([*found, *convert(result.get("cautions", ()), list[Caution])]))
-    restored_ms = commit.head.restored_ms
-    warnings = [] if report is None else report.warnings(offer_now, restored_ms)
+    warnings = [] if report is None else report.warnings(offer_now)
     deleted = [(each["namespace"], each["name"]) for each in result.get("deleted", ())]
     fields = {
-        "warnings": warnings + describe_cautions(cautions, offer_now, restored_ms),
+        "warnings": warnings + describe_cautions(cautions, offer_now),
         "cautions": to_builtins(cautions),
         "notes": notes_on_removal(commit.tables, deleted, commit.head.now_ms),
-        "definition_notes": [] if report is None else report.notes(offer_now),
+        "definition_notes": []
+        if report is None
+        else report.notes(offer_now, partial(_stored_row, commit), commit.head.now_ms),
     }
     return {name: value for name, value in fields.items() if value}
+
+
+def _stored_row(commit: Commit, spec: ScheduleSpec) -> Schedule | None:
+    return queries.schedule_named(commit.tables, *spec.full_name)
 
 
 def with_zone_offsets(op: Apply, now_ms: int) -> Sliced[Apply]:

@@ -13,7 +13,7 @@ from fencepost.models.periods import PeriodState, RecentPeriodForm
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, known_since_ms
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, stamp_of
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.once import period_records
@@ -109,7 +109,7 @@ def _last_periods(once: Once, today: date) -> list[Dates]:
 def _due_times(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int) -> list[int]:
     """Return the times of the present calendar within a span, since the schedule has had that calendar."""
     root = coverage.root_of(commit.tables, schedule)
-    changes_ms = [max(coverage_of(each).created_ms, coverage_of(each).retimed_ms) for each in (schedule, root)]
+    changes_ms = [max(coverage_of(each).created_ms, known_since_ms(each)) for each in (schedule, root)]
     times_ms = takewhile(lambda at_ms: at_ms <= last_ms, run_times(root, max(first_ms, *changes_ms)))
     return list(islice(times_ms, MAX_ROWS))
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
-from fencepost.runner.calendar import BadExpression, timing_of
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.definition import jittered_starts_ms
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, KEEPS_S
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.outstanding.late_in_freeze import FreezeDeadlines
 from fencepost.runner.management.forms import due_times
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.schedule_spec import max_lateness_ms
 
 MAX_EXAMINED: Final = 20
@@ -350,7 +351,7 @@ def _jitter_ms(root: Schedule, at_ms: int) -> int:
     """Compute an occurrence's jitter again, because a retry replaces the stored start."""
     if not root.spec.jitter_ms:
         return 0
-    timing = timing_of(root.spec, root.anchor_ms, root.defined_ms, offsets=root.zone_offsets)
+    timing = stored_timing(root)
     return jittered_starts_ms(root.spec, root.schedule_id, timing, max_lateness_ms(root.spec), (at_ms,))[0] - at_ms
 
 

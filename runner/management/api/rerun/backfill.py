@@ -56,6 +56,7 @@ from fencepost.runner.management.api.schedules.calendar_evidence import STEP
 from fencepost.runner.management.api.schedules.time_ranges import RequestedRange, ScheduleRange
 from fencepost.runner.management.api.stored_refusals import RangeInFuture
 from fencepost.runner.management.api.stored_results import scope_refusal
+from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.workers.fleet import Fleet
 
@@ -307,7 +308,7 @@ def _with_moved_times(db: sqlite3.Connection, op: Backfill, schedule: Schedule) 
     root = coverage.root_of(db, schedule)
     if not root.spec.shift or root.deleted_ms is not None:
         return op
-    timing, moved_ms = moves.stored_timing(root), dict[int, int]()
+    timing, moved_ms = stored_timing(root), dict[int, int]()
     for at_ms in op.instants:
         record = queries.run_or_skip_at(db, root.schedule_id, at_ms)
         recorded_ms = record.moved_ms if isinstance(record, Run) else None

@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timing_of
+from fencepost.runner.calendar import Timing, next_occurrence, occurrences
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
-from fencepost.runner.calendar.periods import Unit, period_in, times_within, unit_of
+from fencepost.runner.calendar.periods import Unit, period_in, period_of, times_within, unit_of
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.resolution_ops import SkipCut
@@ -20,7 +20,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules.coverage import recorded_times
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
-from fencepost.runner.management.advice.outstanding.surplus import dated_occurrence
+from fencepost.runner.owner.local_times import occurrence_offset_s
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.schedule_spec import After
 
 STEP: Final = 20
@@ -118,11 +119,12 @@ def _find_in_first_period(
     if planned[0] > created_ms:
         return set()
     recorded_ms = recorded_times(db, schedule.schedule_id, (created_ms + 1, retimed_ms), 1, newest=False)
-    first = dated_occurrence(db, schedule, min(recorded_ms)) if recorded_ms else None
-    if first is None:
+    first_ms = min(recorded_ms, default=None)
+    offset_s = None if first_ms is None else occurrence_offset_s(db, schedule, first_ms)
+    if first_ms is None or offset_s is None:
         return set()
-    period = first.period(unit)
-    if first.at_ms in (times_within(timing, period.span_in(timing.zone)) or ()):
+    period = period_of(unit, first_ms, offset_s)
+    if first_ms in (times_within(replace(timing, splice=None), period.span_in(timing.zone)) or ()):
         return set()  # it is still one of that period's times, so it stands for no other
     return {at_ms for at_ms in planned if at_ms <= created_ms and period_in(unit, at_ms, timing.zone) >= period}
 
@@ -156,7 +158,7 @@ def _newest_recorded_ms(db: sqlite3.Connection, schedule: Schedule, first_ms: in
 
 def _unbounded_timing(schedule: Schedule) -> Timing:
     """Return the calendar without exclusions and bounds: editing those moves no occurrence."""
-    timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+    timing = whole_timing(schedule)
     return replace(timing, exclusions=NO_EXCLUSIONS, start_ms=None, end_ms=None)
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from fencepost.runner.calendar.pinned_zone import zone_offset_s
 from fencepost.runner.calendar.timestamps import DAY_OFFSETS, parse_date
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, known_since_ms
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
@@ -76,7 +76,7 @@ def _scheduled_date(db: sqlite3.Connection, schedule: Schedule | None, at_ms: in
         return local_date(at_ms, 0)
     root = coverage.root_of(db, schedule)
     covered = coverage_of(root)
-    if at_ms <= covered.retimed_ms and not covered.created_ms < at_ms <= covered.served_until_ms:
+    if at_ms <= known_since_ms(root) and not covered.created_ms < at_ms <= covered.served_until_ms:
         # No former definition planned this time, so a backfill gives it the current zone.
         return local_date(at_ms, zone_offset_s(root.spec.timezone, root.zone_offsets, at_ms) or 0)
     return local_date(at_ms, occurrence_offset_s(db, schedule, at_ms) or 0)

@@ -13,7 +13,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.queries import WhyQuery
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
-from fencepost.runner.calendar import BadExpression, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, occurrences
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Run, Schedule
@@ -55,6 +55,7 @@ from fencepost.runner.management.forms.why import (
     with_verdict,
     without_held_backfill,
 )
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.shift import moves
 from fencepost.runner.schedule_spec import MAX_MOVE_MS
 from fencepost.runner.shifted_runs import shifted_to
@@ -163,7 +164,7 @@ def _truncate_to_latest(span: ScheduleRange, root: Schedule) -> Sliced[ScheduleR
 
     Searches backward hour by hour, because calendars only iterate forward and a day may have 86,400.
     """
-    timing, found = timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets), list[int]()
+    timing, found = whole_timing(root), list[int]()
     until_ms = span.last_ms + 1
     while until_ms > span.first_ms and len(found) < MAX_WAITING:
         since_ms, of_hour = max(span.first_ms, until_ms - HOUR_MS), list[int]()

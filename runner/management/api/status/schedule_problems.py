@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from fencepost.models.status.cluster import TroubledForm
 from fencepost.models.status.conditions import PausedForm, plain_reason
 from fencepost.runner.calendar import BadExpression
-from fencepost.runner.calendar.definition import timing_of
 from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.evidence import exception_class
@@ -32,6 +31,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependants.dependency_chains import DependencyChains
 from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, user_of
@@ -148,7 +148,7 @@ def _stopped_by_default(db: sqlite3.Connection, schedule_id: str, since_ms: int,
         return []
     root = coverage.root_of(db, row)
     try:
-        first = next_run(timing_of(root.spec, root.anchor_ms), since_ms)
+        first = next_run(whole_timing(root), since_ms)
     except BadExpression:  # its time zone is not installed any more, so no occurrence can be ruled out
         return stops
     return stops if first is not None and first.at_ms <= now_ms else []
@@ -286,7 +286,7 @@ class _Review:
         if not root.enabled or root.reached_max_runs or isinstance(root.spec.trigger, After | Manual | OnEvents):
             return None
         try:
-            found = next_run(timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets), at_ms)
+            found = next_run(whole_timing(root), at_ms)
         except BadExpression:
             return None
         return found.at_ms if found is not None and found.at_ms - at_ms <= SOON_MS else None

@@ -14,7 +14,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.deliveries import MissedForm, RedeliveryForm
 from fencepost.runner import ids
-from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.apply.webhooks import redeliver
 from fencepost.runner.checkpoint.apply.webhooks.endpoints import NO_SUCH_ENDPOINT
@@ -34,6 +34,7 @@ from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, Page, ReadContext
 from fencepost.runner.management.forms.webhooks.deliveries import delivery_form, missed_form
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.shift.moves import place
 from fencepost.runner.schedule_spec import Missed
 
@@ -271,7 +272,7 @@ def _take_oldest(
 def _missed_times(missed: _MissedRange, limit: int) -> Sliced[list[int] | None]:
     """Return up to `limit` missed times from `missed.from_ms`; None if the definition no longer reproduces the range."""
     row, skip = missed.schedule, missed.skip
-    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+    timing = whole_timing(row)
     try:
         whole = yield from _skip_ranges_between(timing, skip.first_ms - 1, skip.last_ms)
         if whole != [Missed(skip.first_ms, skip.last_ms, skip.count, "missed_window")]:
@@ -289,7 +290,7 @@ def _missed_times(missed: _MissedRange, limit: int) -> Sliced[list[int] | None]:
 def _split_range(missed: _MissedRange, times_ms: Sequence[int]) -> Sliced[MissedInstants]:
     """Return the consecutive `times_ms` to redeliver, with the skip ranges that remain before and after them."""
     row, skip = missed.schedule, missed.skip
-    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+    timing = whole_timing(row)
     before = yield from _skip_ranges_between(timing, skip.first_ms - 1, times_ms[0] - 1)
     after = yield from _skip_ranges_between(timing, times_ms[-1], skip.last_ms)
     left = tuple(before + after)

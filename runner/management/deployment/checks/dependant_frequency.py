@@ -7,12 +7,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.definitions import Caution
-from fencepost.runner.calendar import BadExpression, Timing, next_run
+from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
-from fencepost.runner.management.deployment.checks.retiming import Retiming
-from fencepost.runner.management.deployment.checks.surplus import chain_after_apply
+from fencepost.runner.management.deployment.checks.chains import chain_after_apply
+from fencepost.runner.management.deployment.checks.cutovers import Change
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Finding
 from fencepost.runner.schedule_spec import After, AnyOf, Cron, Every, ScheduleSpec
@@ -25,15 +25,15 @@ _MAX_COUNTED: Final = 200
 """Occurrences are counted in the longest window in which the old calendar has fewer than this."""
 
 
-def read_payments(context: Context, retiming: Retiming) -> list[ScheduleSpec]:
-    """Return the dependants that are not idempotent, and that take their times from a retimed definition."""
-    chain = chain_after_apply(context.commit, retiming.spec, retiming.row, context.plan, context.declared)
+def read_payments(context: Context, change: Change) -> list[ScheduleSpec]:
+    """Return the dependants that are not idempotent, and that take their times from a changed definition."""
+    chain = () if change.spec.shadow else chain_after_apply(context, change.spec, change.source)
     dependants = [spec for spec, _ in chain if isinstance(spec.trigger, After) and not spec.shadow]
     return [spec for spec in dependants if is_not_idempotent(spec)]
 
 
-def check_frequency(context: Context, retiming: Retiming, payments: list[ScheduleSpec]) -> Iterator[Finding]:
-    if not (payments and _is_more_frequent(retiming.old, retiming.new, context.commit.now_ms)):
+def check_frequency(context: Context, change: Change, payments: list[ScheduleSpec]) -> Iterator[Finding]:
+    if not (payments and _is_more_frequent(change, context.commit.now_ms)):
         return
     for spec in payments:
         assert isinstance(spec.trigger, After), "`read_payments` returns only dependants"
@@ -41,10 +41,12 @@ def check_frequency(context: Context, retiming: Retiming, payments: list[Schedul
         yield Finding.to_record(schedule_ops.Finding(caution))
 
 
-def _is_more_frequent(old: Timing, new: Timing, now_ms: int) -> bool:
-    if not all(isinstance(each.trigger, Cron | Every | AnyOf) for each in (old, new)):
+def _is_more_frequent(change: Change, now_ms: int) -> bool:
+    old_spec, (new_spec, _) = change.old_root.spec, change.new_root
+    if not all(isinstance(each.trigger, Cron | Every | AnyOf) for each in (old_spec, new_spec)):
         return False  # a list of times has no frequency
     try:
+        old, new = timing_of(old_spec, change.old_root.anchor_ms), timing_of(new_spec, now_ms)
         old_times_ms = list(islice(_times_until(old, now_ms, now_ms + _WINDOWS_MS[0]), _MAX_COUNTED))
         for window_ms in _WINDOWS_MS:
             until_ms = now_ms + window_ms

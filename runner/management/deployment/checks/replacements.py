@@ -5,16 +5,21 @@ from collections.abc import Hashable, Iterator
 from itertools import product
 from typing import Final, NamedTuple
 
+from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
+from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.deployment.checks.retiming import find_repeat, read_retiming
+from fencepost.runner.management.deployment.checks.chains import root_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.params import default_target
+from fencepost.runner.planning.calendars import edited_row
+from fencepost.runner.planning.cutovers import compare_rows
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.target_fields import program_of, work_of
 
@@ -41,21 +46,34 @@ def check_replacements(context: Context) -> Iterator[Finding]:
         return
     pairs = sorted(_find_pairs(context.op, context.plan), key=lambda each: not each.is_sole)
     for new, old, is_sole in pairs[:_MAX_PAIRS]:
-        as_replacement = Deployment(context.plan.rows, replaced={new.full_name: old})
-        retiming = read_retiming(context.commit, new, as_replacement, context.declared)
-        if retiming is None:
+        if new.shadow or has_same_times(new, old):
             continue
         facts = {"other": old.spec.qualified_name}
-        repeat = find_repeat(retiming, context.commit.head)
+        start_ms = _start_without_repeat_ms(context, new, old)
         if isinstance(new.trigger, After):
             # No calendar rules a repeat out, because the upstream may yet succeed for a time in the past.
             facts["upstream"] = f"{new.namespace}/{new.trigger.schedule}"
-        elif repeat is not None:
-            facts["start"] = format_timestamp(repeat.start_ms)
+        elif start_ms is not None:
+            facts["start"] = format_timestamp(start_ms)
         else:
             continue
-        code = Code.REPEATING_REPLACEMENT if is_sole and repeat is not None else Code.POSSIBLE_REPLACEMENT
+        code = Code.REPEATING_REPLACEMENT if is_sole and start_ms is not None else Code.POSSIBLE_REPLACEMENT
         yield Finding(code, new.qualified_name, facts)
+
+
+def _start_without_repeat_ms(context: Context, new: ScheduleSpec, old: Schedule) -> int | None:
+    """Return the `start` that a new schedule would need to repeat no period of a pruned one; None if it needs none."""
+    head = context.commit.head
+    if (root := root_after_apply(context, new)) is None:
+        return None
+    try:
+        found = compare_rows(coverage.root_of(context.db, old), edited_row(root[1], root[0], head, None), head.now_ms)
+    except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
+        return None
+    withheld_ms = None if found is None else found.boundary.withheld_ms
+    if found is None or withheld_ms is None or withheld_ms < max(head.now_ms + 1, root[0].start_ms or 0):
+        return None
+    return found.boundary.first_ms or withheld_ms + 1000
 
 
 def check_returns(context: Context) -> Iterator[Finding]:

@@ -9,21 +9,15 @@ from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
 from fencepost.runner.calendar import BadExpression, next_run, timing_of
-from fencepost.runner.calendar.retiming import last_occurrence_ms
+from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.apply.dependants.dependency_edits import missed_successes, scheduled_ms
-from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.apply.schedules.write_schedules import pause_after
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables.dependants import predecessors
 from fencepost.runner.checkpoint.tables.schedules import coverage
-from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.deployment.checks.retiming import gap_of_revival, read_retiming
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
-from fencepost.runner.planning.shift.replanning import replan
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 _LAST_DELETION: Final = "SELECT at_ms, json_extract(fact, '$.reason') FROM events WHERE op = 'delete' AND why = ? ORDER BY at_ms DESC LIMIT 1"
@@ -38,44 +32,18 @@ class _Missed(NamedTuple):
 
 
 def check_revivals(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
-    """Find the pruned schedules that would have run meanwhile, or that return with a gap in required work."""
+    """Find the pruned schedules that would have run meanwhile."""
     commit, op, plan = context.commit, context.op, context.plan
     for spec in specs:
         row = plan.rows.get(spec.full_name)
         if row is None or row.deleted_ms is None or spec.is_rule or spec.shadow:
             continue
-        if row.was_pruned and (missed := _read_missed(commit, spec, row, row.deleted_ms)):
+        if row.was_pruned and (missed := _read_missed(context, spec, row, row.deleted_ms)):
             revived = replace(spec, schedule_id=row.schedule_id)
             was_replaced = spec.full_name in plan.replaced or predecessors.ran_between(
                 commit.tables, revived, row.deleted_ms, commit.now_ms, same_namespace=op.bounded
             )
             yield _finding_of(spec, missed, was_replaced=was_replaced)
-        if gap := _find_gap(commit, op, plan, spec, row):
-            yield gap
-
-
-def _find_gap(commit: Commit, op: Apply, plan: Deployment, spec: ScheduleSpec, row: Schedule) -> Finding | None:
-    """Find required work that returns after its new time and before its old one, so that the period gets neither."""
-    is_enabled, _ = pause_after(spec, row, commit.now_ms)
-    if not is_enabled or spec.full_name in plan.replaced:  # a replacement is reviewed like any other retiming
-        return None
-    retiming = read_retiming(commit, spec, plan, {spec.full_name: spec})
-    if retiming is None or isinstance(spec.trigger, After):
-        return None
-    if not (retiming.is_required or _leads_to_required_work(op, spec)):
-        return None
-    if (gap := gap_of_revival(retiming, commit.head)) is None:
-        return None
-    facts = {"dropped": format_timestamp(gap.dropped_ms), "following": format_timestamp(gap.next_ms)}
-    trigger = ActionForm(verb="trigger", schedule=spec.qualified_name) if gap.is_current else None
-    return Finding(Code.REVIVAL_GAP, spec.qualified_name, facts, trigger)
-
-
-def _leads_to_required_work(op: Apply, spec: ScheduleSpec) -> bool:
-    """Return whether the apply declares a required dependant of a schedule. Its stored ones were removed with it."""
-    trigger = After(spec.name)
-    dependants = (each for each in op.schedules if each.trigger == trigger and each.namespace == spec.namespace)
-    return any(each.is_required or _leads_to_required_work(op, each) for each in dependants)
 
 
 def recheck_revivals(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
@@ -93,11 +61,12 @@ def recheck_revivals(context: Context, specs: Sequence[ScheduleSpec]) -> Iterato
 def _may_have_missed(db: sqlite3.Connection, row: Schedule, deleted_ms: int, revived_ms: int) -> bool:
     if isinstance(row.spec.trigger, After):
         return coverage.left_by_pause_since(db, row.schedule_id, deleted_ms)[2] > 0
-    is_retimed = row.retimed_ms == revived_ms
+    is_retimed = (row.retimed_ms or 0) >= revived_ms
     return is_retimed or _missed_by_calendar(row.spec, row, deleted_ms, revived_ms) is not None
 
 
-def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: int) -> _Missed | None:
+def _read_missed(context: Context, spec: ScheduleSpec, row: Schedule, deleted_ms: int) -> _Missed | None:
+    commit = context.commit
     if row.reached_max_runs or row.spec.shadow:
         return None
     # A pause would have stopped it anyway, for as long as that lasted.
@@ -105,9 +74,9 @@ def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: 
     if resumed_ms is None or resumed_ms > commit.now_ms:
         return None
     if not isinstance(row.spec.trigger, After):
-        return _missed_by_calendar(
-            spec, row, max(resumed_ms - 1, row.watermark_ms), _passed_until_ms(commit, spec, row)
-        )
+        after_ms, has_cutover = max(resumed_ms - 1, row.watermark_ms), spec.full_name in context.decisions
+        missed = _missed_by_calendar(spec, row, after_ms, _passed_until_ms(context, spec))
+        return missed and missed._replace(can_backfill=missed.can_backfill or has_cutover)
     upstream = coverage.upstream_of(commit.tables, row)
     if upstream is None:
         return None
@@ -120,12 +89,12 @@ def _read_missed(commit: Commit, spec: ScheduleSpec, row: Schedule, deleted_ms: 
     return _Missed(min(times_ms), max(times_ms), can_backfill=not isinstance(spec.trigger, Manual))
 
 
-def _passed_until_ms(commit: Commit, spec: ScheduleSpec, row: Schedule) -> int:
+def _passed_until_ms(context: Context, spec: ScheduleSpec) -> int:
     """Return the last scheduled time that a revival passes over. `shift` may have made a future one due meanwhile."""
     if spec.shift:
         with suppress(BadExpression):  # the apply refuses it, and gives the reason
-            return max(commit.now_ms, replan(row, spec, commit.head, commit.now_ms).watermark_ms)
-    return commit.now_ms
+            return max(context.commit.now_ms, context.row_after(spec).watermark_ms)
+    return context.commit.now_ms
 
 
 def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_ms: int) -> _Missed | None:
@@ -133,11 +102,11 @@ def _missed_by_calendar(spec: ScheduleSpec, row: Schedule, after_ms: int, until_
     # A tombstone has lost its exclusions.
     followed = spec if is_same else replace(row.spec, exclude=spec.exclude, calendars=spec.calendars)
     try:
-        timing = timing_of(followed, row.anchor_ms)
+        timing = timing_of(followed, row.anchor_ms, splice=row.splice)
         first = next_run(timing, after_ms)
         if first is None or first.at_ms > until_ms:
             return None
-        return _Missed(first.at_ms, last_occurrence_ms(timing, first.at_ms, until_ms), can_backfill=is_same)
+        return _Missed(first.at_ms, last_run_ms(timing, first.at_ms, until_ms) or first.at_ms, can_backfill=is_same)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return None
 

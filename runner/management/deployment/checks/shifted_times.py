@@ -8,22 +8,18 @@ from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final
 
-import msgspec
-from msgspec.structs import replace
-
 from fencepost.models.shift import NO_BUSINESS_DAY, SHIFT_REMOVED
-from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences, timing_of
+from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences
 from fencepost.runner.calendar.shifting import is_excluded, last_day_at_risk, local_day, moved_ms
-from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
 from fencepost.runner.checkpoint.ops.schedule_ops import Replanned
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.states.occurrence import RETIMED, has_same_times
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
+from fencepost.runner.planning.calendars import edited_row, whole_timing
 from fencepost.runner.planning.late_starts import may_start
 from fencepost.runner.planning.shift.moves import Placed, place
 from fencepost.runner.planning.shift.pauses import is_paused, unexcused
@@ -47,16 +43,15 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
     before = Moves() if row is None else row.move_state
     found: list[tuple[Code, int, int]] = []
     with suppress(BadExpression):  # the apply refuses it, and gives the reason
-        replanned = replan(row, spec, commit.head, commit.now_ms)
+        replanned = replan(row, spec, commit.head, commit.now_ms, context.cutover_of(spec))
         moves = replanned.moves
-        timing = timing_of(spec, planning_start(spec, row, commit.head, commit.version).anchor_ms)
-        skipped = {skip.first_ms: skip.reason for skip in replanned.skipped if skip.reason != SHIFT_REMOVED}
+        timing = whole_timing(_edited_row(context, row, spec, replanned))
+        skipped = [skip.first_ms for skip in replanned.skipped if skip.reason != SHIFT_REMOVED]
         moved = {*moves.overdue, *_moved_in_pause(context, row, spec, replanned)}
         for at_ms in sorted(moved.difference(before.overdue, skipped)):
             placed = place(timing, moves, Occurrence(at_ms))
             found.append((_code_of_overdue(context, spec, replanned, placed), at_ms, placed.due_ms))
-        for at_ms, reason in skipped.items():
-            found.append((_code_of_skipped(context, spec, reason), at_ms, moved_ms(timing, at_ms) or at_ms))
+        found += ((Code.SHIFTED_AND_SKIPPED, at_ms, moved_ms(timing, at_ms) or at_ms) for at_ms in skipped)
         found += _find_unmoved(context, spec, timing, moves)
         if spec.shift:
             after_ms = max(commit.now_ms, replanned.watermark_ms, moves.calendar_from_ms)
@@ -67,13 +62,6 @@ def check_shifted_times(context: Context, spec: ScheduleSpec) -> Iterator[Findin
             others = len(times_ms) - count if count == _MAX_NAMED else 0
             at = format_timestamp(at_ms) + (f" (and {others} more)" if others else "")
             yield Finding(code, spec.qualified_name, {"at": at, "due": format_timestamp(due_ms)})
-
-
-def _code_of_skipped(context: Context, spec: ScheduleSpec, reason: str) -> Code:
-    """Suspect a run at another time only after a retiming, and only if `once` would not guard the backfill."""
-    row = context.continued_row(spec)
-    is_guarded = row is not None and once_decides(context.db, replace(row, spec=spec))
-    return Code.SHIFTED_BY_RETIMING if reason == RETIMED and not is_guarded else Code.SHIFTED_AND_SKIPPED
 
 
 def _find_unmoved(
@@ -109,10 +97,8 @@ def _moved_in_pause(context: Context, row: Schedule | None, spec: ScheduleSpec, 
     return (after_ms - before_ms) | postponed_ms
 
 
-def _edited_row(context: Context, row: Schedule, spec: ScheduleSpec, replanned: Replanned) -> Schedule:
-    commit = context.commit
-    start = planning_start(spec, row, commit.head, commit.version)._replace(watermark_ms=replanned.watermark_ms)
-    return replace(row, spec=spec, moves=msgspec.json.encode(replanned.moves).decode(), **start._asdict())
+def _edited_row(context: Context, row: Schedule | None, spec: ScheduleSpec, replanned: Replanned) -> Schedule:
+    return edited_row(row, spec, context.commit.head, context.cutover_of(spec), replanned)
 
 
 def _code_of_overdue(context: Context, spec: ScheduleSpec, replanned: Replanned, placed: Placed) -> Code:

@@ -7,7 +7,6 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import owner_afte
 from fencepost.runner.checkpoint.apply.deployment.inventory import digests_of
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import pause_after
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.management.deployment.context import Context
@@ -64,17 +63,8 @@ def check_reused_names(context: Context) -> Iterator[Finding]:
 
 
 def check_outstanding_work(context: Context) -> Iterator[Finding]:
-    """Find each schedule whose outstanding work the apply makes harder or impossible to run."""
+    """Find each schedule whose outstanding work the apply makes impossible to run."""
     db = context.db
-    for spec in context.op.schedules:
-        stored = context.plan.rows.get(spec.full_name)
-        is_retimed = stored is not None and stored.has_kept_work and not has_same_times(spec, stored)
-        if (
-            stored is not None
-            and is_retimed
-            and outstanding_rows.has_long_range(db, spec.namespace, stored.schedule_id)
-        ):
-            yield Finding(Code.OUTSTANDING_RETIMED, spec.qualified_name)
     for row in context.plan.removed:
         if count := outstanding_rows.count_of_work(db, row.spec.namespace, row.schedule_id):
             yield Finding(Code.OUTSTANDING_DELETED, row.spec.qualified_name, {"count": count})

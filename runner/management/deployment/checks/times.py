@@ -12,7 +12,17 @@ from fencepost.runner.management.definitions.schedule import calendar_warnings
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.due_times import past_until_ms
-from fencepost.runner.schedule_spec import After, AnyOf, At, Manual, OnEvents, ScheduleSpec, at_times, max_lateness_ms
+from fencepost.runner.schedule_spec import (
+    After,
+    AnyOf,
+    At,
+    Manual,
+    OnEvents,
+    ScheduleSpec,
+    at_times,
+    max_lateness_ms,
+    recurring_part,
+)
 
 
 def check_calendar_ends(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
@@ -24,7 +34,10 @@ def check_past_times(context: Context, specs: Sequence[ScheduleSpec]) -> Iterato
     """Find the definitions with new `at` times in the past."""
     for spec in specs:
         row = context.continued_row(spec)
-        if past_ms := first_watermark.new_past_times(spec, row, context.commit.head):
+        past_ms = first_watermark.new_past_times(spec, row, context.commit.head)
+        if (cutover := context.cutover_of(spec)) is not None and recurring_part(spec.trigger) == spec.trigger:
+            past_ms = [at_ms for at_ms in past_ms if at_ms > cutover.splice.after_ms]
+        if past_ms:
             yield _finding_of_past_times(spec, row, past_ms)
 
 

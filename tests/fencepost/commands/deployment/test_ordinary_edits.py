@@ -25,35 +25,31 @@ class Edit(NamedTuple):
 
     Attributes:
         remedy: the advice to follow, if a plain apply is refused.
-        pages: the reason of the one outstanding item, by the hour of the edit.
+        waits: the hour at which it is refused, because it would have to wait.
     """
 
     schedules: list[dict]
     remedy: str | None = None
-    pages: dict[int, str] | None = None
+    waits: int | None = None
 
-
-LEFT_OUT = {7: "retimed"}
-"""The new time has passed and the old one has not, so today has no run."""
 
 EDITS = {
     "later": Edit([job(16)]),
-    "earlier": Edit([job(4)], pages=LEFT_OUT),
+    "earlier": Edit([job(4)]),
     "other command": Edit([job(program="fixed")]),
-    # Only a person can tell whether the new command's run is a separate payment.
-    "other command, later": Edit([job(16, program="fixed")], pages={13: "earlier_definition"}),
+    "other command, later": Edit([job(16, program="fixed")]),
     "timeout, later": Edit([job(16, command={"argv": ["pay"], "timeout": "1h"})]),
     "western zone": Edit([job(timezone="America/New_York")]),
-    "eastern zone": Edit([job(timezone="Asia/Tokyo")], pages=LEFT_OUT),
-    "interval": Edit([hourly("pay", every="1d")], pages={7: "period_omitted"}),
-    "upstream": Edit([job(16, "load", "load"), hourly("pay", after="load")]),
+    "eastern zone": Edit([job(timezone="Asia/Tokyo")]),
+    "interval": Edit([hourly("pay", every="1d")]),
+    "upstream": Edit([job(16, "load", "load"), hourly("pay", after="load")], waits=13),
     "rename": Edit([job(name="new")], "renamed_from"),
     "rename, other command": Edit([job(name="new", program="fixed")], "renamed_from"),
     "rename by pruning": Edit([job(name="new")], "--prune"),
     "rename by pruning, later": Edit([job(16, "new")], "--prune"),
-    "rename by pruning, earlier": Edit([job(4, "new")], "--prune", LEFT_OUT),
+    "rename by pruning, earlier": Edit([job(4, "new")], "--prune"),
     "namespace, later": Edit([job(16, "billing/pay")], "--prune"),
-    "namespace, earlier": Edit([job(4, "billing/pay")], "--prune", LEFT_OUT),
+    "namespace, earlier": Edit([job(4, "billing/pay")], "--prune"),
 }
 
 
@@ -97,26 +93,23 @@ def outstanding(site):
 
 @pytest.mark.parametrize("hour", EDIT_HOURS)
 @pytest.mark.parametrize("edit", EDITS.values(), ids=EDITS)
-def test_each_day_runs_once_or_is_outstanding(site, edit, hour):
+def test_each_day_runs_once_and_nothing_pages(site, edit, hour):
     begin(site, [job()], hour)
-    printed = deploy(site, edit)
+    if hour == edit.waits:
+        assert "2026-01-02T16:00:00Z" in site.refused(file=[*edit.schedules, UNRELATED], options="--force")
+        site.advance(DAY + (hour := 16))
+    deploy(site, edit)
     finish_third_day(site, hour)
-    page = (edit.pages or {}).get(hour)
-    assert outstanding(site) == ([page] if page else [])
-    assert payments_per_day(site) == [1, 0 if page in {"retimed", "period_omitted"} else 1, 1]
-    assert page is None or "warnings" in printed
+    assert (payments_per_day(site), outstanding(site)) == ([1, 1, 1], [])
 
 
 @pytest.mark.parametrize("is_required", [True, False])
-def test_the_day_that_a_replaced_upstream_leaves_out_is_outstanding_for_its_dependant(site, is_required):
+def test_a_dependant_follows_the_former_time_of_a_replaced_upstream(site, is_required):
     begin(site, [job(10, "old", "load", required=is_required), hourly("pay", after="old")], 7)
     schedules = [job(4, "load", "load", required=is_required), hourly("pay", after="load")]
-    printed = deploy(site, Edit(schedules, "--prune"))
+    deploy(site, Edit(schedules, "--prune"))
     finish_third_day(site, 7)
-    assert "not_succeeded" in outstanding(site)
-    site.follow(printed, "backfill")
-    site.drain()
-    assert (site.launched["pay"], outstanding(site)) == ([10, 2 * DAY + 4, DAY + 4], [])
+    assert (site.launched["pay"], outstanding(site)) == ([10, DAY + 10, 2 * DAY + 4], [])
 
 
 def test_rolling_back_a_replacement_reports_no_gap_on_a_day_that_has_run(site):

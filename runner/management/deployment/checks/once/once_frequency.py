@@ -44,6 +44,8 @@ def read_searches(context: Context, spec: ScheduleSpec) -> Iterator[Search]:
     """Yield what to search for a definition and its stored dependants."""
     members = list(members_from(context, spec))
     calendar = calendar_after_apply(context, spec) if members else None
+    if calendar is not None:  # the former times were searched when they were applied
+        calendar = calendar._replace(timing=replace(calendar.timing, splice=None))
     for member in members:
         if calendar is not None and not _was_accepted(context, member, calendar):
             yield Search(member, calendar)

@@ -1,0 +1,211 @@
+"""Finds when each change of times takes effect, and refuses one that must wait but cannot.
+
+`planning.cutovers` decides that from calendars alone. Only the warning about a pause reads a schedule's runs.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from fencepost.models.periods import period_label
+from fencepost.runner.calendar import BadExpression
+from fencepost.runner.calendar.cutover import Side, unit_in
+from fencepost.runner.calendar.due_twice import day_of
+from fencepost.runner.calendar.periods import Unit, length_ms, per_of, unbounded, unit_of
+from fencepost.runner.calendar.timestamps import parse_utc_ms
+from fencepost.runner.calendar.timing import last_run_ms
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times, is_pruned
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.dependants import predecessors
+from fencepost.runner.checkpoint.tables.recovery import restored
+from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.local_dates import period_dates
+from fencepost.runner.management.deployment.checks.chains import root_after_apply
+from fencepost.runner.management.deployment.context import Context
+from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.planning.calendars import edited_row, whole_timing
+from fencepost.runner.planning.cutovers import Comparison, Decision, compare_rows, decide, first_time_without_wait_ms
+from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec, counts_from_apply
+
+
+class Change(NamedTuple):
+    """A definition that gets other times than the work has had, or that takes over another schedule's.
+
+    Attributes:
+        source: the stored schedule that had the work.
+        old_root: the one that gave `source` its times.
+        new_root: the definition that has the new times, and its row.
+    """
+
+    spec: ScheduleSpec
+    source: Schedule
+    old_root: Schedule
+    new_root: tuple[ScheduleSpec, Schedule | None]
+    retiming: Retiming
+
+    @property
+    def concerns_after(self) -> bool:
+        """Whether it is or was a dependant, which cannot keep former times of its own."""
+        return any(isinstance(each.trigger, After) for each in (self.spec, self.source.spec))
+
+    @property
+    def has_new_times(self) -> bool:
+        """Whether it gives a schedule times of its own, and does not merely inherit them."""
+        is_inherited = self.retiming.is_replacement and has_same_times(self.spec, self.source)
+        return not (is_inherited or isinstance(self.spec.trigger, After | Manual))
+
+
+class Verdict(NamedTuple):
+    """The result of checking a change.
+
+    Attributes:
+        until_ms: from then on, it may need a cutover that cannot be stored.
+    """
+
+    findings: Sequence[Finding] = ()
+    decision: Decision | None = None
+    until_ms: int | None = None
+
+
+def may_change_times(context: Context, spec: ScheduleSpec) -> bool:
+    source = context.source_row(spec)
+    if source is None or spec.is_rule or source.spec.is_rule:
+        return False
+    if spec.full_name in context.plan.replaced or not has_same_times(spec, source):
+        return True
+    is_waiting = source.splice is not None and source.splice.cutover_ms > context.commit.now_ms
+    return is_waiting and context.request.options.immediately
+
+
+def read_changes(context: Context, spec: ScheduleSpec) -> Iterator[Change]:
+    """Yield the change of a definition that `may_change_times`, unless its chain is broken."""
+    source, now_ms = context.source_row(spec), context.commit.now_ms
+    assert source is not None, "a new schedule has no former times"
+    is_replacement, is_immediate = spec.full_name in context.plan.replaced, context.request.options.immediately
+    old_root, new_root = coverage.root_of(context.db, source), root_after_apply(context, spec)
+    if new_root is None or _starts_afresh(source, old_root, new_root[0], now_ms):
+        return
+    since_ms, backup_ms = _moved_since_ms(context, source), _backup_ms(context)
+    retiming = Retiming(source.spec.full_name, is_replacement, is_immediate, since_ms, backup_ms)
+    yield Change(spec, source, old_root, new_root, retiming)
+
+
+def _starts_afresh(source: Schedule, old_root: Schedule, new_root: ScheduleSpec, now_ms: int) -> bool:
+    """Return whether a removed schedule returns after more than a period, or with an interval that restarts."""
+    if source.deleted_ms is None:
+        return False
+    unit = max(unit_of(each.trigger) or Unit.DAY for each in (old_root.spec, new_root))
+    return counts_from_apply(new_root.trigger) or now_ms - source.deleted_ms > length_ms(unit)
+
+
+def _backup_ms(context: Context) -> int:
+    backup_at = None if context.commit.head.restored_ms is None else restored.backup_time(context.db, None)
+    return (backup_at and parse_utc_ms(backup_at)) or 0
+
+
+def _moved_since_ms(context: Context, row: Schedule) -> int | None:
+    """Return the time before a new schedule's last period, if a deleted one of another namespace ran its target then."""
+    unit, created_ms = unit_of(row.spec.trigger), coverage_of(row).created_ms
+    if unit is None or row.splice is not None or context.commit.now_ms - created_ms > length_ms(unit):
+        return None
+    since_ms = max(created_ms - length_ms(unit), 0)
+    # This query spares most schedules the search of their calendar.
+    if not predecessors.ran_between(context.db, row.spec, since_ms, created_ms, same_namespace=False):
+        return None
+    try:
+        at_ms = last_run_ms(unbounded(whole_timing(row)), since_ms, created_ms)
+    except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
+        return None
+    times_ms = [] if at_ms is None else [at_ms]
+    found = coverage.first_run_of_target(context.db, context.commit.head, row.spec, times_ms, same_namespace=False)
+    if found is None:
+        return None
+    namespace, _, name = found[1].partition("/")
+    visible = context.request.principal.namespaces
+    if namespace == row.spec.namespace or (visible is not None and namespace not in visible):
+        return None
+    other = queries.schedule_named(context.db, namespace, name)
+    return since_ms if other is not None and other.deleted_ms is not None else None  # a live one is another tenant's
+
+
+def check_change(context: Context, change: Change) -> Verdict:
+    """Find a change's cutover. This reads no table. The cutovers of the schedules without `after` must come first."""
+    spec, retiming = change.spec, change.retiming
+    try:
+        if change.concerns_after or not context.commit.has(Feature.CUTOVERS):
+            return _check_without_cutover(context, change)
+        decision = decide(change.source, change.new_root[1], spec, retiming, context.commit.head)
+        findings = _check_without_cutover(context, change).findings if retiming.is_immediate else ()
+    except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
+        return Verdict()
+    if decision is not None and decision.comparison is not None and not decision.comparison.boundary.is_in_order:
+        former_ms, _, first_ms = decision.comparison.boundary
+        facts = {"former": format_timestamp(former_ms or 0), "first": format_timestamp(first_ms or 0)}
+        findings = [Finding(Code.DATES_OUT_OF_ORDER, spec.qualified_name, facts)]
+    return Verdict(findings, decision)
+
+
+def _check_without_cutover(context: Context, change: Change) -> Verdict:
+    """Check a change that takes effect at once."""
+    spec, head = change.spec, context.commit.head
+    root_spec, root_row = change.new_root
+    root_source = context.plan.replaced.get(root_spec.full_name) or root_row
+    keeps_root = root_spec is not spec and root_source and root_source.schedule_id == change.old_root.schedule_id
+    if keeps_root or spec.shadow:
+        return Verdict()
+    successor = edited_row(root_row, root_spec, head, None if root_spec is spec else context.cutover_of(root_spec))
+    found = compare_rows(change.old_root, successor, head.now_ms, change.retiming.since_ms)
+    if found is None:
+        return Verdict()
+    if change.retiming.is_immediate:
+        return Verdict(list(_warn_of_effects(spec, found, head.now_ms)))
+    are_frequent = [unit_in(each) is Unit.MINUTE for each in (found.old.recurring, found.new.recurring) if each]
+    if all(are_frequent):
+        return Verdict()  # nobody could apply it in the right second
+    if found.boundary.cutover_ms <= head.now_ms:
+        return Verdict(until_ms=None if any(are_frequent) else found.expires_ms)
+    facts = {"version": str(Feature.CUTOVERS.since)}
+    at_ms = first_time_without_wait_ms(change.old_root, successor, found, head.now_ms)
+    # To wait for a former run would repeat one that a restore has lost.
+    if at_ms is not None and not found.is_lost(change.retiming.backup_ms, head.restored_ms):
+        facts["after"] = format_timestamp(at_ms)
+    code = Code.UPSTREAM_MUST_WAIT if change.concerns_after else Code.CUTOVER_NEEDS_UPGRADE
+    return Verdict([Finding(code, spec.qualified_name, facts)])
+
+
+def _warn_of_effects(spec: ScheduleSpec, found: Comparison, now_ms: int) -> Iterator[Finding]:
+    """Name the periods that a change repeats or leaves out because it does not wait."""
+    former_ms, withheld_ms, _ = found.boundary
+    added_ms = next(found.new.times_after(max(now_ms, (spec.start_ms or 0) - 1)), None)
+    if added_ms is not None and added_ms <= (withheld_ms or 0):
+        code = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
+        yield Finding(code, spec.qualified_name, _period_facts(found.new, added_ms))
+    dropped_ms = next(found.old.times_after(found.old.passed_ms), None)
+    if dropped_ms is not None and dropped_ms <= (former_ms or 0):
+        yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, _period_facts(found.old, dropped_ms))
+
+
+def _period_facts(side: Side, at_ms: int) -> dict[str, str]:
+    piece = next(each for each in side.pieces if each.is_within_end(at_ms))
+    per = per_of(unit_of(piece.trigger) or Unit.DAY)
+    return {"period": period_label(per, period_dates(per, day_of(piece, at_ms)).first), "at": format_timestamp(at_ms)}
+
+
+def check_idle_periods(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
+    """Find each new time that is left out for the sake of a former one which was paused or excluded."""
+    for spec in specs:
+        decision, source = context.decisions.get(spec.full_name), context.source_row(spec)
+        if decision is None or decision.comparison is None or source is None:
+            continue
+        former_ms, withheld_ms, _ = decision.comparison.boundary
+        if former_ms is None or not former_ms <= context.commit.now_ms < (withheld_ms or 0):
+            continue
+        record = queries.run_or_skip_at(context.db, source.schedule_id, former_ms)
+        is_passed_over = former_ms <= source.watermark_ms or not source.enabled
+        has_history = former_ms > coverage_of(source).created_ms and not is_pruned(source, former_ms)
+        if (record is None and is_passed_over and has_history) or (record is not None and record.reason == "excluded"):
+            facts = _period_facts(decision.comparison.old, former_ms) | {"new": format_timestamp(withheld_ms or 0)}
+            yield Finding(Code.IDLE_PERIOD, spec.qualified_name, facts)
