@@ -1,4 +1,4 @@
-"""The CPU time of `apply` and `validate` for schedules with `once` and `shift`, beside that for plain ones."""
+"""The CPU time of `apply` and `validate` for schedules with `once` and `shift`, or with new times, beside that for plain ones."""
 
 from collections.abc import Callable, Sequence
 from datetime import date, timedelta
@@ -20,14 +20,14 @@ PERIODS: Final = ("month", "week", "day")
 
 def run(folder: Path, rounds: int, build: Build, sizes: Sequence[int], periods: Sequence[str]) -> None:
     """Print a table for each size and each `per`."""
-    for size, per in product(sizes, periods):
-        kinds = {"once and shift": _payments, "plain": _plain}
+    for size, per, (title, special) in product(sizes, periods, (("once and shift", _payments), ("retimed", _retimed))):
+        kinds = {title: special, "plain": _plain}
         measurements = {}
-        for title, render in kinds.items():
-            home = folder / f"apply-cost-{size}-{per}-{render.__name__}"
+        for name, render in kinds.items():
+            home = folder / f"apply-cost-{size}-{per}-{special.__name__}-{render.__name__}"
             original = _write_files(home / "original", size, partial(render, per, is_edited=False))
             edited = _write_files(home / "edited", size, partial(render, per, is_edited=True))
-            measurements[title] = partial(_measure, build, original, edited)
+            measurements[name] = partial(_measure, build, original, edited)
         results = alternate(rounds, measurements)
         print_line(f"\n{size:,} schedules, each due once a {per}, CPU time in ms:\n")
         print_figures(results, dict.fromkeys(results["plain"][0], TARGET))
@@ -51,6 +51,10 @@ def _plain(per: str, customers: range, *, is_edited: bool) -> str:
     return "".join(_schedule(per, n) + ('retention = "100d"\n' if is_edited else "") for n in customers)
 
 
+def _retimed(per: str, customers: range, *, is_edited: bool) -> str:
+    return "".join(_schedule(per, n, later_minutes=290 if is_edited else 0) for n in customers)
+
+
 def _payments(per: str, customers: range, *, is_edited: bool) -> str:
     holidays = [*HOLIDAYS, NEW_HOLIDAY] if is_edited else HOLIDAYS
     shift = 'exclude = ["sat,sun", "calendar:bank"]\nshift = { to = "previous" }\n'
@@ -58,9 +62,9 @@ def _payments(per: str, customers: range, *, is_edited: bool) -> str:
     return f'[[calendar]]\nname = "bank"\ndates = {holidays}\n' + "".join(tables)
 
 
-def _schedule(per: str, customer: int) -> str:
+def _schedule(per: str, customer: int, later_minutes: int = 0) -> str:
     """Return a table with a time of day of its own."""
-    hour, minute = divmod(customer * 7 % 1440, 60)
+    hour, minute = divmod((customer * 7 + later_minutes) % 1440, 60)
     days = {"month": f"{customer % 28 + 1} * *", "week": f"* * {customer % 7}", "day": "* * *"}[per]
     second = customer // 1440 % 60
     return (

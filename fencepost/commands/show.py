@@ -9,6 +9,7 @@ from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.stdio import use_utf8_stdout
 from fencepost.cli.text import run_details_text
 from fencepost.cli.text.job_text import job_fields
+from fencepost.cli.text.schedule_text import describe_cutover
 from fencepost.client import api
 from fencepost.client.records import is_of_job
 from fencepost.client.results import UnexpectedResponse
@@ -90,7 +91,7 @@ def _show_definition(arguments: Namespace, shell: Shell, name: str, latest: Show
 
 
 def _comment_on_defaults(shell: Shell, name: str, *, is_undeclared: bool) -> str:
-    """Describe the defaults that depend on other keys. As keys, they would no longer follow an edit of those."""
+    """Describe a pending cutover, and the defaults that depend on other keys and must go on following those."""
     try:
         schedules = shell.client.read(api.schedules(schedule=name)).value
     except Failure as error:
@@ -104,4 +105,6 @@ def _comment_on_defaults(shell: Shell, name: str, *, is_undeclared: bool) -> str
             lines.append(f"# required: {'yes' if each.required_by_default else 'no'}, by default\n")
         if each.latest_start:
             lines.append(f"# catch_up.window: {each.latest_start}, by default\n")
+        if each.cutover:
+            lines.append(f"# cutover: {describe_cutover(each.cutover)}\n")
     return "".join(lines)

@@ -6,7 +6,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName, Source
-from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
+from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings, TriggerBody
 from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.models.params import ParamValues
 from fencepost.models.periods import RecentPeriodForm, RunPeriodForm
@@ -68,7 +68,12 @@ class ShiftFields(Struct, frozen=True, kw_only=True):
 
 
 class PlannedForm(ShiftFields, frozen=True):
-    """A planned occurrence."""
+    """A planned occurrence.
+
+    Attributes:
+        rule: the special case that applies, if any. While new times wait for their cutover, it is `former_time` for the
+            occurrences before that, and `cutover` for the first one after it.
+    """
 
     at: str
     local: str
@@ -126,7 +131,7 @@ class WhyForm(Struct, frozen=True):
         what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
             `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will
             have one; `blocked` if something is in its way; `waits` while a run of the schedule that it runs after has
-            not ended.
+            not ended; `cutover` for the time after which a change of times takes effect.
         run_id: its run, or the blocking run; null if there is neither.
         says: explanation, with a suggested command.
         launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
@@ -203,6 +208,20 @@ class AwaitingUpstreamForm(Struct, frozen=True, kw_only=True):
     run_id: str
 
 
+class CutoverForm(Struct, frozen=True):
+    """A change of times that has yet to take effect.
+
+    Attributes:
+        at: the new times begin after this.
+        former: the triggers that stay in force until then.
+        timezone: of those triggers.
+    """
+
+    at: str
+    former: tuple[TriggerBody, ...]
+    timezone: str
+
+
 class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_fields=False):
     """A schedule's status and its non-default `ScheduleBody` settings, without the target.
 
@@ -236,6 +255,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         default_window: present if it sets no catch-up window, so that `catch_up.window_s` is only the default hour.
             Under `hour_unless_queued`, a wait behind Active runs does not count. Under `next_occurrence`, a run may
             also start until the next one is due.
+        cutover: present while its new times wait, because they would add a run to a period or take one away.
     """
 
     # These settings are redeclared without their defaults, so that they are always sent.
@@ -281,6 +301,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     set: str | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
     default_window: DefaultWindow | UnsetType = UNSET
+    cutover: CutoverForm | UnsetType = UNSET
 
     @property
     def latest_start(self) -> str | None:

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.owner.cutover_edits import with_current_cutovers
 from fencepost.runner.owner.edits import edited_schedules
 from fencepost.runner.owner.moved_edits import concerns_shift, with_replanning
 from fencepost.runner.owner.op_queue import checked_size
@@ -64,11 +65,11 @@ class LiveOwner(FakeOwner):
         return self.commit(self._replanned(op))
 
     def _replanned(self, op: Op) -> Op:
-        """Complete an edit of a schedule with `shift`, as the owner does."""
+        """Complete an edit that has cutovers or concerns `shift`, as the owner does."""
         rows = schedule_lists.by_name(self.voter.db, sorted(edited_schedules(op)))
-        if not concerns_shift(op, rows):
-            return op
-        return with_replanning(op, rows, queries.head(self.voter.db), self.voter.clock.now_ms)
+        head, now_ms = queries.head(self.voter.db), self.voter.clock.now_ms
+        op = with_current_cutovers(op, rows, head, now_ms)
+        return with_replanning(op, rows, head, now_ms) if concerns_shift(op, rows) else op
 
 
 def live_cluster() -> tuple[Voter, Voter, LiveOwner]:

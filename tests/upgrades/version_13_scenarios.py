@@ -3,7 +3,8 @@
 Release 0.12.0 runs them too, so they use only what it had.
 """
 
-from fencepost.runner.schedule_spec import Missed
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
+from fencepost.runner.schedule_spec import Every, Missed
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from tests.support.checkpoint import owned_checkpoint, spec, webhook_checkpoint
 from tests.support.jobs import submit
@@ -50,11 +51,17 @@ def task_returns_before_its_thread_ends():
     driver.report(Accept, run_id, execution_id="leftover work", started_ms=0, evidence="the function returned")
 
 
+def times_change_after_an_outdated_review():
+    driver = webhook_checkpoint(spec())
+    driver.do(Apply(driver.operation(), (), (spec(trigger=Every(77)),), review=Review(0)))
+
+
 SCENARIOS = {
     task_returns_before_its_thread_ends: [()],
     outstanding_skip_meets_max_runs: [()],
     cancelled_job_is_submitted_again: [()],
     pause_is_given_an_end: [()],
+    times_change_after_an_outdated_review: [()],
     unsorted_arguments_are_stored: [()],
     unsent_webhook_job_is_submitted_again: [()],
 }

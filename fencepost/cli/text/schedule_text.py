@@ -11,7 +11,15 @@ from fencepost.duration import format_duration
 from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
 from fencepost.models.queries import DeliveryOrRange
-from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, RunEndForm, ScheduleForm, WhyForm
+from fencepost.models.schedules import (
+    WAITING,
+    CutoverForm,
+    ExplainedForm,
+    PlannedForm,
+    RunEndForm,
+    ScheduleForm,
+    WhyForm,
+)
 
 _BLOCKED: Final = {"blocked": "blocked", "no_task": "no worker"}
 _PROBLEMS: Final = {"failed": "failing", "unknown": "unknown outcome", "missed": "missed occurrences"}
@@ -45,8 +53,14 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
             for row in rows
             if row.blocked and (row.disabled_until or row.held)
         ),
+        *(f"{_full_name(row)}: {describe_cutover(row.cutover)}" for row in rows if row.cutover),
     ]
     return [table, "", *notes] if notes else [table]
+
+
+def describe_cutover(cutover: CutoverForm) -> str:
+    former = ", or ".join(map(_describe_trigger, cutover.former))
+    return f"its former times ({former}, in {cutover.timezone}) stay in force until {cutover.at}"
 
 
 def _last_result(last: RunEndForm) -> str:

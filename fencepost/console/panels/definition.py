@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from fencepost.cli.text.schedule_text import describe_cutover
 from fencepost.client.records import describe_idempotent, value_changes
 from fencepost.console.panels.changes import group_changes
 from fencepost.console.times import duration, parse_time
@@ -62,6 +63,8 @@ def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterato
 
     `definition` is None if the user may not read it, which omits the command, image and timeout.
     """
+    if schedule.cutover:
+        yield "Cutover", describe_cutover(schedule.cutover), False
     if definition and definition.command:
         yield "Command", shlex.join(definition.command.argv), True
     if definition and definition.pod and definition.pod.image:

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.apply.access import credentials
 from fencepost.runner.checkpoint.apply.access.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.apply.alerts import notifications
 from fencepost.runner.checkpoint.apply.dependants import dependent_runs, inherited_skips
-from fencepost.runner.checkpoint.apply.deployment.retimed_skips import judge_surplus_skips
+from fencepost.runner.checkpoint.apply.legacy.retimed_skips import judge_surplus_skips
 from fencepost.runner.checkpoint.apply.once import resolve_period
 from fencepost.runner.checkpoint.apply.once.dependants import follow_settled_skips
 from fencepost.runner.checkpoint.apply.once.failures import settle_failures

@@ -36,7 +36,7 @@ A logged command is applied by the rules of its cluster version. "=" means as in
 |   that could not be split    |                   |                      | after a resumption     | (UNSPLIT_RANGES)  |
 
 From version 9 (CHAINED_FAILURES), `inherited_skips` takes a failure as far down the chain as a success would go.
-From version 10, 3 includes a T that a retiming has added to a period; see `tables.deployment.surplus`.
+From version 10, 3 includes a T that a retiming has added to a period; see `tables.legacy.surplus`.
 From version 11 (REPLACED_UPSTREAMS), 3 does not include a T that the replacement of the upstream has left out.
 
 `apply.dependants.dependent_runs` reads the facts and acts on the decision. The previews of a rerun and a backfill call the same
@@ -101,7 +101,7 @@ class Records(Struct, frozen=True, kw_only=True):
         skip: the skip that starts at its time.
         verdict: its class; None unless `needs_verdict`.
         leads_to_required: the dependant is required, or one downstream is. It is read only if there is a predecessor.
-        is_surplus: see `tables.deployment.surplus`. It is read only after a success.
+        is_surplus: see `tables.legacy.surplus`. It is read only after a success.
         is_counted: the dependant has reached `max_runs`, but this occurrence's outstanding skip is part of that count.
     """
 

@@ -93,7 +93,7 @@ class Evidence(Struct, frozen=True):
         may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
             lost run then had another schedule ID or time, and so another idempotency key.
         has_predecessor: the time precedes the creation or revival of a dependant whose target another schedule had.
-        is_surplus: a retiming added it to a period that has had its runs; see `tables.deployment.surplus`.
+        is_surplus: a retiming added it to a period that has had its runs; see `tables.legacy.surplus`.
         once_decides: a run at another time of its period would hold that under `once`, and so block a backfill.
         once_guards_surplus: that is also true of the runs for whose sake it is surplus.
     """

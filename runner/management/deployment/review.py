@@ -32,7 +32,7 @@ from fencepost.runner.management.deployment.checks import (
     dependant_frequency,
     exclusion_edits,
     later_starts,
-    moved_runs,
+    moved_periods,
     omissions,
     other_namespaces,
     past_times,

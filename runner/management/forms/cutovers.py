@@ -1,7 +1,11 @@
 """Describes a change of times that is waiting for its cutover."""
 
+from collections.abc import Iterator
 from itertools import islice
 
+from msgspec.structs import replace
+
+from fencepost.models.schedules import ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.due_times import without_skips
@@ -13,6 +17,51 @@ def is_former_time(row: Schedule, at_ms: int) -> bool:
     """Return whether only a schedule's former times give it an occurrence."""
     splice = row.splice
     return splice is not None and splice.since_ms < at_ms <= splice.until_ms and at_ms not in at_times(row.spec.trigger)
+
+
+def with_cutover(
+    forms: Iterator[tuple[int, PlannedForm]], row: Schedule, after_ms: int, planned_ms: int
+) -> Iterator[tuple[int, PlannedForm]]:
+    """Mark the coming former times among the occurrences after `after_ms`, and the first new time."""
+    splice = row.splice
+    if splice is None or splice.cutover_ms <= planned_ms:
+        yield from forms
+        return
+    cutover = format_timestamp(splice.cutover_ms)
+    for at_ms, form in forms:
+        if at_ms > planned_ms and is_former_time(row, at_ms):
+            yield at_ms, _marked(form, "former_time", f"a former time, in force until {cutover}")
+        elif after_ms <= splice.after_ms < at_ms:
+            yield at_ms, _marked(form, "cutover", f"the first of its new times, which begin after {cutover}")
+        else:
+            yield at_ms, form
+        after_ms = at_ms
+
+
+def _marked(form: PlannedForm, rule: str, because: str) -> PlannedForm:
+    if isinstance(form, ExplainedForm):
+        form = replace(form, because="; ".join(filter(None, (form.because, because))))
+    return replace(form, rule=form.rule or rule)
+
+
+def explain_cutover(root: Schedule, span_ms: tuple[int, int], now_ms: int, *, is_recent: bool) -> list[WhyForm]:
+    """Return the entry of `why` for a cutover that leaves out a new time in a span.
+
+    Args:
+        is_recent: the span is the default one, which also shows any cutover that is still to come.
+    """
+    splice = root.splice
+    if splice is None:
+        return []
+    is_left_out = max(splice.until_ms, splice.edited_ms) < splice.cutover_ms
+    if not (
+        (is_left_out and span_ms[0] <= splice.cutover_ms <= span_ms[1]) or (is_recent and now_ms < splice.cutover_ms)
+    ):
+        return []
+    says = f"the times that were applied at {format_timestamp(splice.edited_ms)} take effect only after this"
+    return [
+        WhyForm(format_timestamp(splice.cutover_ms), "cutover", None, f"{says}, so that no period gains or loses a run")
+    ]
 
 
 def describe_next_runs(row: Schedule, now_ms: int) -> str:

@@ -30,6 +30,7 @@ from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms.cutovers import with_cutover
 from fencepost.runner.management.forms.due_times import past_until_ms, without_skips
 from fencepost.runner.management.forms.shifted_occurrences import explain_placement
 from fencepost.runner.planning.calendars import whole_timing
@@ -47,7 +48,7 @@ from fencepost.runner.schedule_spec import (
 MAX_COUNTED: Final = 2_000
 """How many runs or days are counted to project the remaining `max_runs`."""
 _SURPLUS: Final = "its period ran or may have run at an earlier time, and the work is not idempotent"
-_OMITTED: Final = "an edit left its period without an occurrence"
+_OMITTED: Final = "an edit, such as a later `start`, removed it"
 _MAY_HAVE_ENDED: Final = "only if `max_runs` is not reached by then, which is too far ahead to count"
 DAY_MS: Final = 86_400_000
 MINUTE_MS: Final = 60_000
@@ -90,7 +91,8 @@ def occurrence_forms(
     explain = explain or blocked is not None or may_have_ended or bool(surplus_ms)
     list_forms = _shifted_forms if row.is_shifted else _calendar_forms
     omitted = _omitted_forms(row, timing, after_ms) if explain else ()
-    for at_ms, listed in heapq.merge(list_forms(row, timing, after_ms, explain=explain), omitted, key=itemgetter(0)):
+    own = with_cutover(list_forms(row, timing, after_ms, explain=explain), row, after_ms, planned_ms)
+    for at_ms, listed in heapq.merge(own, omitted, key=itemgetter(0)):
         is_coming = at_ms > planned_ms
         if is_coming and remaining == 0:
             return

@@ -13,6 +13,7 @@ from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody, S
 from fencepost.models.schedules import (
     BlockedForm,
     CalendarSize,
+    CutoverForm,
     DefaultWindow,
     PlannedForm,
     RunEndForm,
@@ -134,6 +135,7 @@ def schedule_form(
         required=spec.required,
         required_by_default=spec.is_required_by_default or UNSET,
         default_window="next_occurrence" if starts_until_next else _default_hour(spec),
+        cutover=_cutover_form(row, now_ms),
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.endpoint or UNSET,
@@ -160,6 +162,15 @@ def schedule_form(
         source_name=(row.applied_by and row.applied_by.implicit_name) or UNSET,
         set=(row.applied_by and row.applied_by.named_set) or UNSET,
     )
+
+
+def _cutover_form(row: Schedule, now_ms: int) -> CutoverForm | UnsetType:
+    splice = row.splice
+    if splice is None or splice.cutover_ms <= now_ms:
+        return UNSET
+    former = next((each for each in reversed(splice.former) if not isinstance(each.trigger, Manual)), splice.former[-1])
+    parts = former.trigger.triggers if isinstance(former.trigger, AnyOf) else (former.trigger,)
+    return CutoverForm(format_timestamp(splice.cutover_ms), tuple(map(_trigger_body, parts)), former.timezone)
 
 
 def _default_hour(spec: ScheduleSpec) -> DefaultWindow | UnsetType:

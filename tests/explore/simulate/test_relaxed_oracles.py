@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.rerun import recheck
 from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.caution import CautionReasons

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.apply.deployment import retimed_skips
+from fencepost.runner.checkpoint.apply.legacy import retimed_skips
 from fencepost.runner.management.deployment.checks import retiming
 from tests.explore.simulate.pairs.plans import REQUIRED, pair_plan
 from tests.explore.simulate.plan import Action

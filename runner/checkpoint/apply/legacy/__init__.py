@@ -1,1 +1,1 @@
-"""The deployment rules of cluster version 5, which commands of that version are applied by. Never change them."""
+"""The rules that only the commands and the state of earlier releases need. Never change them."""

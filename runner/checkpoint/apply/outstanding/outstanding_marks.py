@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.states.occurrence import EARLIER_DEFINITION, NO
 from fencepost.runner.checkpoint.states.once import Verdict
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -172,7 +172,7 @@ def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_k
 
 
 def is_surplus(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
-    """Like `tables.deployment.surplus.is_surplus`, but an ordinary occurrence does not flush the cache."""
+    """Like `tables.legacy.surplus.is_surplus`, but an ordinary occurrence does not flush the cache."""
     return surplus.may_be_surplus(schedule, at_ms) and surplus.is_surplus(commit.tables, commit.head, schedule, at_ms)
 
 

@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.records import BACKFILLED, Head, Run, RunState,
 from fencepost.runner.checkpoint.states.occurrence import is_pruned
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs, revisions
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_SUMMARIES
 from fencepost.runner.checkpoint.tables.schedules import coverage

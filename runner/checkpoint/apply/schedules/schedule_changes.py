@@ -13,7 +13,7 @@ from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply.access import quota, value_changes
 from fencepost.runner.checkpoint.apply.alerts import notification_runs
 from fencepost.runner.checkpoint.apply.dependants import dependencies
-from fencepost.runner.checkpoint.apply.deployment import retimed_skips, upstreams
+from fencepost.runner.checkpoint.apply.deployment import upstreams
 from fencepost.runner.checkpoint.apply.deployment.former_names import (
     former_names_after,
     former_targets_after,
@@ -23,7 +23,8 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import (
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import GoneNames
-from fencepost.runner.checkpoint.apply.deployment.served_periods import served_after
+from fencepost.runner.checkpoint.apply.legacy import retimed_skips
+from fencepost.runner.checkpoint.apply.legacy.served_periods import served_after
 from fencepost.runner.checkpoint.apply.once import edits as once_edits
 from fencepost.runner.checkpoint.apply.once.omitting_edits import store_omissions
 from fencepost.runner.checkpoint.apply.recovery.freeze import FROZEN

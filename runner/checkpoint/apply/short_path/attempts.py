@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_numb
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.tables.access import routine_events
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.worker.protocol import Accept, Acceptance, Finish

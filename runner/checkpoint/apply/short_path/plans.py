@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.once import stamp_of
 from fencepost.runner.checkpoint.tables.access import routine_events
-from fencepost.runner.checkpoint.tables.deployment.surplus import may_be_surplus
+from fencepost.runner.checkpoint.tables.legacy.surplus import may_be_surplus
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 

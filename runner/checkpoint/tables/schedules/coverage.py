@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.dependants import predecessors
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, LAST_DIGEST, RESTORES
 from fencepost.runner.params import default_target

@@ -45,7 +45,7 @@ from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.schedules import coverage

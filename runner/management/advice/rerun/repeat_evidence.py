@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import events
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary

@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_NEARBY, RunSummary
 from fencepost.runner.checkpoint.tables.schedules import coverage

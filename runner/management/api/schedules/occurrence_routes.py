@@ -26,7 +26,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deployment.surplus import periods_to_skip
+from fencepost.runner.checkpoint.tables.legacy.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.management.advice.ports import DiagnoseTarget

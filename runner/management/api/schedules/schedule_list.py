@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import events
-from fencepost.runner.checkpoint.tables.deployment.surplus import periods_to_skip
+from fencepost.runner.checkpoint.tables.legacy.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.slices import Sliced, batches
 from fencepost.runner.checkpoint.tables.transaction import Commit

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from heapq import merge
 from typing import Final
 
 from msgspec import UNSET, UnsetType, structs
@@ -21,7 +22,7 @@ from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, HAS_RUN, V
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deployment.surplus import periods_to_skip
+from fencepost.runner.checkpoint.tables.legacy.surplus import periods_to_skip
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.schedules.coverage import recorded_times
 from fencepost.runner.checkpoint.tables.slices import Sliced
@@ -39,6 +40,7 @@ from fencepost.runner.management.api.rerun.backfill import too_many_occurrences,
 from fencepost.runner.management.api.schedules import calendar_evidence
 from fencepost.runner.management.api.schedules.calendar_evidence import STEP
 from fencepost.runner.management.api.schedules.time_ranges import RequestedRange, ScheduleRange
+from fencepost.runner.management.forms.cutovers import explain_cutover
 from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
@@ -234,7 +236,9 @@ def _explain_all(
         if is_excluded and decided is not None and decided[0] is chain[-1] and not _is_owed(*decided):
             action = None
         rows.append((form, action))
-    return with_backfill_commands(rows, partial(_with_caution, db, chain), partial(offer, commit))
+    forms = with_backfill_commands(rows, partial(_with_caution, db, chain), partial(offer, commit))
+    cutovers = explain_cutover(chain[-1], within, commit.now_ms, is_recent=newest)
+    return list(merge(forms, cutovers, key=lambda each: parse_timestamp(each.at, "at"))) if cutovers else forms
 
 
 def _is_owed(row: Schedule, verdict: Verdict) -> bool:

@@ -6,6 +6,8 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from fencepost.models.periods import period_label
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.cutover import Side, unit_in
@@ -156,7 +158,9 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
     keeps_root = root_spec is not spec and root_source and root_source.schedule_id == change.old_root.schedule_id
     if keeps_root or spec.shadow:
         return Verdict()
-    successor = edited_row(root_row, root_spec, head, None if root_spec is spec else context.cutover_of(root_spec))
+    successor = edited_row(root_row, root_spec, head, context.cutover_of(root_spec))
+    if root_spec is spec:
+        successor = replace(successor, former_times=None)
     found = compare_rows(change.old_root, successor, head.now_ms, change.retiming.since_ms)
     if found is None:
         return Verdict()

@@ -10,8 +10,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.deployment.served_periods import MAX_PERIODS
-from fencepost.runner.checkpoint.tables.deployment.surplus import MAX_FORMER_IDS
+from fencepost.runner.checkpoint.apply.legacy.served_periods import MAX_PERIODS
 from fencepost.runner.management.deployment.checks import retiming
 from tests.support.deployments import Site, advised_keys, hourly
 from tests.support.management import NOW_MS
@@ -166,7 +165,7 @@ def test_only_a_forced_backfill_runs_it(paid, cause):
         [payment(8, "tick-2", renamed_from="tick")],
         [payment(8, "tick-2")],
         [payment(7, "tick-2"), payment(8, "tick-3")],
-        [payment(8 - n % 2, f"tick-{n}") for n in range(MAX_FORMER_IDS + 1)],
+        [payment(8 - n % 2, f"tick-{n}") for n in range(9)],
     ],
 )
 def test_further_edits_and_renames_keep_the_skip(paid, edits, is_pruned):
@@ -343,7 +342,7 @@ def test_old_and_new_replicas_that_take_turns_all_day(paid, moved):
 
 @pytest.mark.parametrize("failed_hour", [7, 8])
 def test_a_load_that_is_rerun_after_more_moves_than_a_schedule_keeps(site, monkeypatch, failed_hour):
-    monkeypatch.setattr("fencepost.runner.checkpoint.apply.deployment.served_periods.MAX_PERIODS", 3)
+    monkeypatch.setattr("fencepost.runner.checkpoint.apply.legacy.served_periods.MAX_PERIODS", 3)
     site.send(load(6), payout())
     site.advance(6, work=True)
     loads = {}
@@ -586,7 +585,7 @@ def test_a_manual_run_of_another_day_or_without_a_launch_does_not_count(paid):
 
 
 def test_more_manual_runs_than_are_searched_count_as_a_payment(site, monkeypatch):
-    monkeypatch.setattr("fencepost.runner.checkpoint.tables.deployment.surplus.MAX_RECORDS", 2)
+    monkeypatch.setattr("fencepost.runner.checkpoint.tables.legacy.surplus.MAX_RECORDS", 2)
     site.deploy(file=[payment(6)])
     site.advance(8)
     site.cli("trigger demo/tick")

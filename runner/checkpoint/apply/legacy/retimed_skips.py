@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.models.once import PERIOD_OMITTED
 from fencepost.runner.checkpoint.apply.dependants.inherited_skips import all_copies
-from fencepost.runner.checkpoint.apply.deployment import surplus_holders
+from fencepost.runner.checkpoint.apply.legacy import surplus_holders
 from fencepost.runner.checkpoint.apply.once.holders import holding_for
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RETIMED
 from fencepost.runner.checkpoint.states.once import VERDICTS, Verdict, ref_of, stamp_of
 from fencepost.runner.checkpoint.states.outstanding import KEPT, is_outstanding
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deployment import surplus
+from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.transaction import Commit

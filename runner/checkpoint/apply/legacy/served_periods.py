@@ -1,4 +1,4 @@
-"""Updates the periods that earlier definitions of a schedule have served; `tables.deployment.surplus` reads them."""
+"""Updates the periods that earlier definitions of a schedule have served; `tables.legacy.surplus` reads them."""
 
 from collections.abc import Sequence
 from typing import Final

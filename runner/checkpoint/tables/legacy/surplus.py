@@ -1,13 +1,13 @@
 """Decides whether an occurrence that is not idempotent is *surplus*: a retiming would repeat its period's work.
 
-The owner counts a period's occurrences when it checks the edit, and the retimed schedule stores the result as a
+Up to 0.12.0, the owner counted a period's occurrences at such an edit, and the schedule stored the result as a
 `ServedPeriod`. That also applies to its dependants, which share its times. Each schedule's own history then decides.
 No check of the cluster version is needed, because no version before 10 stores such a period, and
 each period says whether it guards work that declares nothing. No version before 12 stores a stand-in, or `dates`.
 """
 
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import date
 from typing import Final
 
@@ -178,26 +178,12 @@ def _may_have_run_in(db: sqlite3.Connection, head: Head, schedule: Schedule, per
     return last_manual_run_ms(db, head, schedule, period.former_ids, period.end_ms) >= period.start_ms
 
 
-def is_shown_by_records(db: sqlite3.Connection, head: Head, schedule: Schedule, period: ServedPeriod) -> bool:
-    """Return whether a record shows that a period's work may be done. Missing history causes a skip without one."""
-    times_ms = [last_manual_run_ms(db, head, schedule, period.former_ids, period.end_ms)]
-    times_ms += _unfinished_upstream_times(db, schedule, period.from_ms)
-    for schedule_id in (schedule.schedule_id, *period.former_ids):
-        times_ms += _recorded_run_times(db, head, schedule_id, period.from_ms)
-    return period.is_merged or max(times_ms) >= period.start_ms
-
-
 def last_manual_run_ms(
-    db: sqlite3.Connection,
-    head: Head,
-    schedule: Schedule,
-    former_ids: Sequence[str],
-    before_ms: int,
-    is_wanted: Callable[[Run], bool] = lambda _: True,
+    db: sqlite3.Connection, head: Head, schedule: Schedule, former_ids: Sequence[str], before_ms: int
 ) -> int:
     """Like `last_possible_run_ms`, for the times at which manual runs were triggered.
 
-    By default, parameters are ignored: a run with a corrected value, or an earlier default, can be the same work.
+    Parameters are ignored: a run with a corrected value, or an earlier default, can be the same work.
     """
     times_ms = [-1]
     for schedule_id in (schedule.schedule_id, *former_ids):
@@ -205,7 +191,7 @@ def last_manual_run_ms(
         for count, (at_ms, run_id) in enumerate(rows, 1):
             run = queries.run(db, run_id) if at_ms < before_ms else None
             has_unread_runs = count == MAX_RECORDS
-            if has_unread_runs or (run is not None and _may_have_run(db, head, run) and is_wanted(run)):
+            if has_unread_runs or (run is not None and _may_have_run(db, head, run)):
                 times_ms.append(at_ms)
                 break
     return min(max(times_ms), before_ms - 1)

@@ -1,0 +1,1 @@
+"""Reads state that only earlier releases have stored."""

@@ -1,0 +1,216 @@
+"""Changes of time through the commands. The job is due daily at 06:00, and hour 24 is its second midnight."""
+
+import json
+from contextlib import nullcontext
+
+import pytest
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review, Served
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import Cron, ServedPeriod
+from tests.support.deployments import Site, hourly
+from tests.support.management import NOW_MS
+from tests.support.occurrences import HOUR_MS, at
+
+ONCE = {"once": {"id": "pay", "per": "day"}}
+
+
+def daily(hour, name="tick", **settings):
+    return hourly(name, "pay", cron=f"0 {hour} * * *", **settings)
+
+
+def begin(folder, **settings):
+    site = Site(folder)
+    site.deploy(file=[daily(6, **settings)])
+    site.advance(6, work=True)
+    return site
+
+
+@pytest.fixture
+def site(tmp_path):
+    return begin(tmp_path)
+
+
+def finish(site, last=71):
+    """Return the hours of all launches up to the end of the third day, and the reasons of the outstanding items."""
+    site.advance(*range((site.clock.now_ms - NOW_MS) // HOUR_MS + 1, last + 1), work=True)
+    reasons = [row["reason"] for row in json.loads(site.cli("runs --outstanding --json"))]
+    return sorted(hour for name, hours in site.launched.items() if name != "load" for hour in hours), reasons
+
+
+def test_every_view_shows_a_pending_cutover_until_it_has_passed(site):
+    site.advance(29)
+    preview, printed = site.deploy(file=[daily(4)], options="--dry-run", status=10), site.deploy(file=[daily(4)])
+    assert all(word in output for word in (at(30), at(52), "--immediately") for output in (preview, printed))
+    assert "warnings" not in printed
+    before = site.row("tick")
+    site.deploy(file=[daily(4)], options="--strict")
+    assert site.row("tick").former_times == before.former_times
+    (row,) = json.loads(site.cli("schedules --json"))
+    assert (row["next"]["at"], row["cutover"]["at"], row["cutover"]["former"][0]["cron"]) == (
+        at(30),
+        at(30),
+        "0 6 * * *",
+    )
+    assert all("0 6 * * *" in site.cli(line) for line in ("schedules", "show demo/tick"))
+    coming = json.loads(site.cli("next demo/tick -n 3 --json"))
+    assert [(each["at"], each["rule"]) for each in coming] == [
+        (at(30), "former_time"),
+        (at(52), "cutover"),
+        (at(76), None),
+    ]
+    assert [each["what"] for each in json.loads(site.cli("why demo/tick --json"))] == ["Succeeded", "cutover"]
+    assert finish(site) == ([6, 30, 52], [])
+    assert "cutover" not in site.cli("schedules --json") + site.cli("why demo/tick --json")
+
+
+def test_why_explains_the_new_time_that_did_not_run_and_no_backfill_runs_it(site):
+    site.deploy(file=[daily(7)])
+    site.advance(8)
+    explained = json.loads(site.cli(f"why demo/tick --from {at(0)} --to {at(8)} --json"))
+    assert [(each["at"], each["what"]) for each in explained] == [(at(6), "Succeeded"), (at(7), "cutover")]
+    assert site.send(daily(7))["schedules"][0]["outcome"] == "unchanged"
+    site.cli(f"backfill demo/tick --from {at(0)} --to {at(8)} --force")
+    assert finish(site) == ([6, 31, 55], [])
+
+
+@pytest.mark.parametrize("is_pending", [False, True])
+@pytest.mark.parametrize(
+    ("settings", "now", "hour", "launched"),
+    [({}, 29, 4, [6, 52]), ({}, 30.5, 7, [6, 30, 31, 55]), (ONCE, 30.5, 7, [6, 30, 55])],
+    ids=["leaves a day out", "repeats a day", "once still holds"],
+)
+def test_immediately_names_the_period_and_waits_for_nothing(tmp_path, settings, now, hour, launched, is_pending):
+    site = begin(tmp_path, **settings)
+    site.advance(min(now, 30), now, work=True)
+    if is_pending:
+        site.deploy(file=[daily(hour, **settings)])
+    (warning,) = site.send(daily(hour, **settings), immediately="true")["warnings"]
+    assert "2026-01-02 " in warning
+    assert site.send(daily(hour, **settings), immediately="true")["schedules"][0]["outcome"] == "unchanged"
+    assert finish(site) == (launched, [])
+
+
+def test_a_former_time_runs_the_current_target_in_its_own_zone(site):
+    site.advance(29)
+    site.deploy(file=[daily(6, timezone="Asia/Tokyo") | {"command": {"argv": ["fixed"]}}])
+    coming = json.loads(site.cli("next demo/tick -n 2 --json"))
+    assert [each["local"] for each in coming] == ["2026-01-02T06:00:00+00:00", "2026-01-03T06:00:00+09:00"]
+    assert (finish(site, 46), site.commands) == (([6, 30, 45], []), ["pay", "fixed", "fixed"])
+
+
+@pytest.mark.parametrize("command", ["disable demo/tick", "delete demo/tick"])
+def test_a_former_time_obeys_a_pause_and_a_deletion(site, command):
+    site.advance(29)
+    site.deploy(file=[daily(4)])
+    site.cli(command)
+    assert finish(site) == ([6], [])
+
+
+def test_a_pause_that_has_left_the_period_without_a_run_gets_a_warning(site):
+    site.cli("disable demo/tick")
+    site.advance(31)
+    site.cli("enable demo/tick")
+    (warning,) = site.send(daily(9))["warnings"]
+    assert all(word in warning for word in (at(30), at(33), "--immediately"))
+    site.deploy(file=[daily(9)], options="--immediately")
+    assert finish(site) == ([6, 33, 57], [])
+
+
+def test_missed_days_keep_their_former_times_for_a_backfill(site):
+    site.advance(85)
+    site.deploy(file=[daily(16)])
+    site.cli(f"backfill demo/tick --from {at(24)} --to {at(85)} --include-skipped")
+    assert finish(site, 112) == ([6, 30, 54, 78, 112], [])
+
+
+@pytest.mark.parametrize("history", ["pruned", "restored", "revived", "renamed", "moved before"])
+def test_a_later_time_does_not_pay_again_whatever_became_of_the_first_run(tmp_path, history):
+    site, new = begin(tmp_path, retention="1m"), daily(7)
+    if history == "pruned":
+        site.prune(6.5)
+    elif history == "restored":
+        site.restore(6.5)
+    elif history == "revived":
+        site.cli("delete demo/tick")
+    elif history == "renamed":
+        site.deploy(file=[new])
+        new = daily(8, "tock", renamed_from="tick")
+    else:
+        site.deploy(file=[daily(5)])
+    site.deploy(file=[new])
+    assert [hour // 24 for hour in finish(site)[0]] == [0, 1, 2]
+
+
+def test_a_former_time_is_skipped_if_the_new_one_may_have_run_in_lost_history(site):
+    site.restore(28.5)
+    site.deploy(file=[daily(4)])
+    assert finish(site) == ([6, 52], ["restored"])
+
+
+@pytest.mark.parametrize(("checked", "hour", "launched"), [(29.999, 7, [6, 30, 55]), (28.999, 5, [6, 30, 53])])
+def test_an_occurrence_between_the_check_and_the_commit_moves_the_cutover(site, monkeypatch, checked, hour, launched):
+    site.advance(checked)
+    submit = site.live.submit
+    monkeypatch.setattr(site.live, "submit", lambda op: site.advance(round(checked), work=True) or submit(op))
+    (note,) = site.send(daily(hour))["definition_notes"]
+    assert at(launched[-1]) in note
+    assert finish(site) == (launched, [])
+
+
+async def test_times_that_another_owner_changes_after_the_check_refuse_the_apply(site, monkeypatch):
+    async def submit_second(op):
+        monkeypatch.undo()
+        await site.apply(daily(5))
+        return await site.live.submit(op)
+
+    monkeypatch.setattr(site.owner.management.namespace_locks, "hold", lambda *_: nullcontext())  # owners share no lock
+    monkeypatch.setattr(site.live, "submit", submit_second)
+    assert (await site.post("apply", {"schedules": [daily(7)]}))["code"] == "stale_plan"
+
+
+@pytest.mark.parametrize(("now", "hour", "after"), [(29, 4, 30), (30.5, 7, 31)])
+def test_below_version_13_a_change_that_must_wait_is_refused_until_the_named_time(site, now, hour, after):
+    site.live.version = 12
+    site.advance(min(now, 30), now, work=True)
+    assert f"after {at(after)}" in site.refused(file=[daily(hour)], options="--force")
+    site.advance(after, work=True)
+    site.deploy(file=[daily(hour)])
+    assert (site.row("tick").splice, finish(site)) == (None, ([6, 30, 48 + hour], []))
+
+
+def test_a_change_of_after_is_refused_while_it_would_leave_a_day_out(site):
+    chain = [hourly("load", cron="0 4 * * *"), hourly("tick", "pay", after="load")]
+    site.advance(29)
+    assert f"after {at(30)}" in site.refused(file=chain, options="--force")
+    site.advance(30, work=True)
+    site.deploy(file=chain)
+    assert finish(site) == ([6, 30, 52], [])
+
+
+@pytest.mark.parametrize(("edited", "launched"), [(29, [6, 30, 52]), (29.5, [6, 52])], ids=["before", "wrong clock"])
+def test_a_rewind_keeps_only_a_cutover_from_before_the_wrong_clock(site, edited, launched):
+    site.advance(edited)
+    site.deploy(file=[daily(4)])
+    site.advance(29.6)
+    site.cli("disable demo/tick")
+    site.cli("enable demo/tick")
+    to_ms = NOW_MS + round(29.2 * HOUR_MS)
+    assert site.live.commit(RewindClock(Operation(site.key(), "olga", "digest"), to_ms=to_ms)).detail["finished"]
+    site.clock.now_ms = to_ms
+    assert site.row("tick").retimed_ms == (NOW_MS + 30 * HOUR_MS if 30 in launched else to_ms)
+    assert finish(site) == (launched, [])
+
+
+def test_a_repeat_that_release_0_12_has_marked_is_still_skipped_after_a_further_edit(site):
+    row, now_ms, end_ms = site.row("tick"), site.clock.now_ms, NOW_MS + 24 * HOUR_MS
+    served = Served(
+        "demo/tick", 0, (ServedPeriod(NOW_MS, end_ms, 1, now_ms, now_ms + 1, end_ms, guards_undeclared=True),)
+    )
+    review = Review(queries.head(site.db).revision, served=(served,))
+    moved = replace(row.spec, trigger=Cron("0 7 * * *"))
+    site.live.commit(Apply(Operation(site.key(), "olga", "digest"), (), (moved,), review=review))
+    site.deploy(file=[daily(9)])
+    assert finish(site) == ([6, 33, 57], ["earlier_definition"])
