@@ -28,7 +28,9 @@ from fencepost.runner.schedule_spec import (
     ScheduleSpec,
     Splice,
     Times,
+    at_times,
     counts_from_apply,
+    max_lateness_ms,
     recurring_part,
 )
 
@@ -89,9 +91,7 @@ def decide(
         return None
     trigger, latest = recurring_part(spec.trigger), former.times[-1]
     anchor_ms = latest.anchor_ms if trigger == latest.trigger else _next_second_ms(now_ms)
-    # A new `at` time that has just passed is still to come.
-    past_ms = new_past_times(spec, row, head) if trigger == spec.trigger else []
-    present_ms = min(past_ms, default=now_ms + 1) - 1
+    present_ms = min(listed_past_times(spec, row, head), default=now_ms + 1) - 1
     planned_ms = _inherited_ms(source, now_ms) if retiming.is_replacement else 0
     if retiming.is_immediate or spec.shadow or unit_of(trigger) is None:
         until_ms = max(present_ms, source.watermark_ms)
@@ -117,11 +117,23 @@ def decide(
     )
 
 
-def compare_rows(source: Schedule, successor: Schedule, now_ms: int, since_ms: int | None = None) -> Comparison | None:
-    """Return the cutover that a switch between two schedules' calendars would need; None if either has no periods."""
+def listed_past_times(spec: ScheduleSpec, row: Schedule | None, head: Head) -> list[int]:
+    """Return the new times of an `at` list that have just passed. The rule counts them as still to come."""
+    return new_past_times(spec, row, head) if recurring_part(spec.trigger) == spec.trigger else []
+
+
+def compare_rows(
+    source: Schedule, successor: Schedule, now_ms: int, since_ms: int | None = None, past_ms: Sequence[int] = ()
+) -> Comparison | None:
+    """Return the cutover that a switch between two schedules' calendars would need; None if either has no periods.
+
+    Args:
+        past_ms: the successor's `at` times that have just passed, and that it would still run.
+    """
     former = _read_former(source, now_ms, since_ms)
     times = _stored_times(successor)
-    new = _new_side(successor.spec, times, former.side, now_ms, max(former.decided_ms, successor.watermark_ms))
+    decided_ms = min(past_ms) - 1 if past_ms else max(former.decided_ms, successor.watermark_ms)
+    new = _new_side(successor.spec, times, former.side, now_ms, decided_ms)
     if former.side.recurring is None or unit_of(times[-1].trigger) is None:
         return None
     if not _is_restarted(times[-1], now_ms):
@@ -139,6 +151,8 @@ def first_time_without_wait_ms(source: Schedule, successor: Schedule, found: Com
     at_ms = found.boundary.cutover_ms
     if _is_restarted(_stored_times(successor)[-1], now_ms):
         return at_ms
+    if (withheld_ms := found.boundary.withheld_ms) in at_times(successor.spec.trigger):
+        at_ms = max(at_ms, (withheld_ms or 0) + max_lateness_ms(successor.spec))  # until then, it would catch up
     later = compare_rows(source, successor, at_ms)
     return at_ms if later is None or later.boundary.cutover_ms <= at_ms else None
 

@@ -6,20 +6,25 @@ import re
 import shlex
 import sys
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import cache
 from itertools import count
 
 import pytest
+from msgspec import UNSET, structs
 
 from fencepost.cli.shell import Shell
 from fencepost.client.application import declared_schedules
 from fencepost.commands import parser
 from fencepost.errors import Failure
+from fencepost.runner.checkpoint.ops.schedule_ops import Served
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
+from fencepost.runner.schedule_spec import ServedPeriod
 from tests.support import incident
 from tests.support.occurrences import ScheduleDriver
 
+DAY_MS = 86_400_000
 _releases, _parser = count(), cache(parser)
 
 
@@ -115,6 +120,22 @@ class Site(ScheduleDriver):
             patch.syspath_prepend(release)
             sys.modules.pop("deployed", None)
             return self.cli(" ".join(words), status)
+
+    def move_as_0_12(self, *entries):
+        """Move the first of these daily schedules to a later hour as 0.12.0 did, which marked the day as served."""
+        now_ms, name = self.clock.now_ms, entries[0]["name"]
+        start_ms, day = now_ms - now_ms % DAY_MS, datetime.fromtimestamp(now_ms // 1000, UTC).date()
+        last_ms = max(coverage.recorded_times(self.db, self.row(name).schedule_id, (0, now_ms), 1, newest=True))
+        period = ServedPeriod(start_ms, start_ms + DAY_MS, 1, last_ms, now_ms + 1, start_ms + DAY_MS)
+        served = (Served(f"demo/{name}", 0, (structs.replace(period, guards_undeclared=True, dates=(day, day)),)),)
+        submit = self.live.submit
+
+        def submit_old(op):
+            return submit(structs.replace(op, review=structs.replace(op.review, served=served, cutovers=UNSET)))
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(self.live, "submit", submit_old)
+            assert "schedules" in self.send(*entries, immediately="true")
 
     def refused(self, options="--prune --yes", **sources):
         """Assert that an apply and its dry run get the same refusal and change nothing, and return the message."""

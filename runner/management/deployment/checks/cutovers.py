@@ -28,8 +28,17 @@ from fencepost.runner.local_dates import period_dates
 from fencepost.runner.management.deployment.checks.chains import root_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.planning.calendars import edited_row, whole_timing
-from fencepost.runner.planning.cutovers import Comparison, Decision, compare_rows, decide, first_time_without_wait_ms
+from fencepost.runner.planning.cutovers import (
+    Comparison,
+    Decision,
+    compare_rows,
+    decide,
+    first_time_without_wait_ms,
+    listed_past_times,
+)
+from fencepost.runner.planning.shift.pauses import unexcused
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec, counts_from_apply
 
 
@@ -161,15 +170,16 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
     successor = edited_row(root_row, root_spec, head, context.cutover_of(root_spec))
     if root_spec is spec:
         successor = replace(successor, former_times=None)
-    found = compare_rows(change.old_root, successor, head.now_ms, change.retiming.since_ms)
+    past_ms = listed_past_times(root_spec, root_row, head)
+    found = compare_rows(change.old_root, successor, head.now_ms, change.retiming.since_ms, past_ms)
     if found is None:
         return Verdict()
     if change.retiming.is_immediate:
-        return Verdict(list(_warn_of_effects(spec, found, head.now_ms)))
+        return Verdict(list(_warn_of_effects(spec, found, min(past_ms, default=head.now_ms + 1) - 1)))
     are_frequent = [unit_in(each) is Unit.MINUTE for each in (found.old.recurring, found.new.recurring) if each]
     if all(are_frequent):
         return Verdict()  # nobody could apply it in the right second
-    if found.boundary.cutover_ms <= head.now_ms:
+    if found.boundary.cutover_ms <= head.now_ms and found.boundary.withheld_ms not in past_ms:
         return Verdict(until_ms=None if any(are_frequent) else found.expires_ms)
     facts = {"version": str(Feature.CUTOVERS.since)}
     at_ms = first_time_without_wait_ms(change.old_root, successor, found, head.now_ms)
@@ -180,10 +190,10 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
     return Verdict([Finding(code, spec.qualified_name, facts)])
 
 
-def _warn_of_effects(spec: ScheduleSpec, found: Comparison, now_ms: int) -> Iterator[Finding]:
+def _warn_of_effects(spec: ScheduleSpec, found: Comparison, after_ms: int) -> Iterator[Finding]:
     """Name the periods that a change repeats or leaves out because it does not wait."""
     former_ms, withheld_ms, _ = found.boundary
-    added_ms = next(found.new.times_after(max(now_ms, (spec.start_ms or 0) - 1)), None)
+    added_ms = next(found.new.times_after(max(after_ms, (spec.start_ms or 0) - 1)), None)
     if added_ms is not None and added_ms <= (withheld_ms or 0):
         code = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
         yield Finding(code, spec.qualified_name, _period_facts(found.new, added_ms))
@@ -208,8 +218,17 @@ def check_idle_periods(context: Context, specs: Sequence[ScheduleSpec]) -> Itera
         if former_ms is None or not former_ms <= context.commit.now_ms < (withheld_ms or 0):
             continue
         record = queries.run_or_skip_at(context.db, source.schedule_id, former_ms)
-        is_passed_over = former_ms <= source.watermark_ms or not source.enabled
+        is_passed_over = former_ms <= source.watermark_ms or _is_excused(source, former_ms, context.commit.now_ms)
         has_history = former_ms > coverage_of(source).created_ms and not is_pruned(source, former_ms)
         if (record is None and is_passed_over and has_history) or (record is not None and record.reason == "excluded"):
             facts = _period_facts(decision.comparison.old, former_ms) | {"new": format_timestamp(withheld_ms or 0)}
             yield Finding(Code.IDLE_PERIOD, spec.qualified_name, facts)
+
+
+def _is_excused(row: Schedule, at_ms: int, now_ms: int) -> bool:
+    """Return whether a pause that ended now would leave an occurrence without a record. Under `shift`, it may wait."""
+    return (
+        not row.enabled
+        and at_ms <= past_until_ms(row, now_ms)
+        and all(each.at_ms != at_ms for each in unexcused(row, now_ms))
+    )

@@ -15,7 +15,7 @@ from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, next_run
 from fencepost.runner.calendar.cron.fire_times import offset_s
 from fencepost.runner.calendar.due_twice import day_of
-from fencepost.runner.calendar.periods import Unit, before_date_ms, period_in, unit_of
+from fencepost.runner.calendar.periods import Unit, before_date_ms, length_ms, per_of, unit_of
 from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.apply.once.omissions import MAX_STORED
 from fencepost.runner.checkpoint.ops import schedule_ops
@@ -81,7 +81,7 @@ def check_start_edit(context: Context, edit: StartEdit) -> StartReview:
         edited = context.row_after(edit.spec)
         new, after_ms = whole_timing(edited), max(now_ms, edited.watermark_ms)
         kept = list(_repairs_to_keep(edit.source, new, after_ms))
-        found = _omitted_by_start(new, max(after_ms, _owed_after_ms(edit, now_ms)))
+        found = _omitted_by_start(new, max(after_ms, _owed_after_ms(edit, new, now_ms)))
         found = (
             each for each in found if not any(_dates_of(other).includes(day_of(new, each.at_ms)) for other in kept)
         )
@@ -104,7 +104,7 @@ def _dates_of(omission: Omission) -> Dates:
     return period_dates(omission.per, local_date(omission.at_ms, omission.utc_offset_s))
 
 
-def _owed_after_ms(edit: StartEdit, now_ms: int) -> int:
+def _owed_after_ms(edit: StartEdit, new: Timing, now_ms: int) -> int:
     """Return the time after which the former definition had occurrences to run, or to record as omitted."""
     source = edit.source
     old = whole_timing(source)
@@ -116,9 +116,10 @@ def _owed_after_ms(edit: StartEdit, now_ms: int) -> int:
         return edit.spec.start_ms or 0
     if has_same_times(edit.spec, source):
         return min(times_ms) - 1
-    zone = old.in_force(min(times_ms)).zone
-    period = period_in(unit_of(source.spec.trigger) or Unit.DAY, min(times_ms), zone)
-    return period.span_in(zone).start_ms - 1
+    unit = unit_of(source.spec.trigger) or Unit.DAY
+    if unit < Unit.DAY:
+        return min(times_ms) - length_ms(unit)
+    return before_date_ms(replace(new, start_ms=None), period_dates(per_of(unit), day_of(old, min(times_ms))).first)
 
 
 def _omitted_by_start(new: Timing, after_ms: int) -> Iterator[Omission]:

@@ -4,12 +4,8 @@ import json
 from contextlib import nullcontext
 
 import pytest
-from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review, Served
-from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import Cron, ServedPeriod
 from tests.support.deployments import Site, hourly
 from tests.support.management import NOW_MS
 from tests.support.occurrences import HOUR_MS, at
@@ -181,6 +177,24 @@ def test_below_version_13_a_change_that_must_wait_is_refused_until_the_named_tim
     assert (site.row("tick").splice, finish(site)) == (None, ([6, 30, 48 + hour], []))
 
 
+def test_below_version_13_a_listed_time_must_also_be_too_late_to_catch_up(tmp_path):
+    site, moved = Site(tmp_path), hourly("tick", at=[at(8), at(32), at(56)])
+    site.live.version = 12
+    site.deploy(file=[hourly("tick", at=[at(6), at(30), at(54)])])
+    for hour in (6, 8.5):
+        site.advance(hour, work=True)
+        assert f"after {at(9)}" in site.refused(file=[moved], options="")
+    site.advance(9.01)
+    site.deploy(file=[moved])
+    assert finish(site) == ([6, 32, 56], [])
+
+
+def test_a_later_start_records_the_first_date_of_an_eastern_zone(site):
+    site.advance(10)
+    site.deploy(file=[daily(6, timezone="Asia/Tokyo", start=at(40))])
+    assert finish(site, 46) == ([6, 45], ["period_omitted"])
+
+
 def test_a_change_of_after_is_refused_while_it_would_leave_a_day_out(site):
     chain = [hourly("load", cron="0 4 * * *"), hourly("tick", "pay", after="load")]
     site.advance(29)
@@ -205,12 +219,6 @@ def test_a_rewind_keeps_only_a_cutover_from_before_the_wrong_clock(site, edited,
 
 
 def test_a_repeat_that_release_0_12_has_marked_is_still_skipped_after_a_further_edit(site):
-    row, now_ms, end_ms = site.row("tick"), site.clock.now_ms, NOW_MS + 24 * HOUR_MS
-    served = Served(
-        "demo/tick", 0, (ServedPeriod(NOW_MS, end_ms, 1, now_ms, now_ms + 1, end_ms, guards_undeclared=True),)
-    )
-    review = Review(queries.head(site.db).revision, served=(served,))
-    moved = replace(row.spec, trigger=Cron("0 7 * * *"))
-    site.live.commit(Apply(Operation(site.key(), "olga", "digest"), (), (moved,), review=review))
+    site.move_as_0_12(daily(7))
     site.deploy(file=[daily(9)])
-    assert finish(site) == ([6, 33, 57], ["earlier_definition"])
+    assert finish(site) == ([6, 33, 57], [])

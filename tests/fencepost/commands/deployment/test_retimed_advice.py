@@ -1,4 +1,4 @@
-"""The advice about a day that has two occurrences, because its payment was moved from 06:00 to 09:00."""
+"""The advice about a day that has two occurrences, because release 0.12.0 moved its payment from 06:00 to 09:00."""
 
 import json
 import re
@@ -17,8 +17,8 @@ def site(tmp_path):
     return Site(tmp_path)
 
 
-def payment(hour, name="tick"):
-    return hourly(name, "pay", cron=f"0 {hour} * * *", idempotent=False, required=True)
+def payment(hour):
+    return hourly("tick", "pay", cron=f"0 {hour} * * *", idempotent=False, required=True)
 
 
 def chain(hour):
@@ -42,24 +42,23 @@ def offered_command(site):
     return command
 
 
-@pytest.mark.parametrize("name", ["tick", "replacement"])
-def test_the_skip_names_only_the_run_that_paid_its_day(site, name):
+def test_the_skip_names_only_the_run_that_paid_its_day(site):
     site.deploy(file=[payment(6)])
     site.advance(6, work=True)
     site.advance(30)
     paid = run_next(site)
-    site.deploy(file=[payment(9, name), hourly("mail", after=name)])  # its new dependant makes the skip outstanding
+    site.move_as_0_12(payment(9), hourly("mail", after="tick"))  # its new dependant makes the skip outstanding
     site.advance(33, 57, work=True)
     assert named_successes(site) == [paid]
     assert "It may have run" not in site.cli("runs --outstanding")
-    assert paid in site.cli(f"backfill demo/{name} --from {at(33)} --to {at(33)} --force --dry-run")
+    assert paid in site.cli(f"backfill demo/tick --from {at(33)} --to {at(33)} --force --dry-run")
 
 
 def test_a_failed_payment_that_was_forced_at_the_new_time(site):
     site.deploy(file=[payment(6)])
     site.advance(6)
     run_next(site, succeeded=False)
-    site.deploy(file=[payment(9)])
+    site.move_as_0_12(payment(9))
     site.advance(9)
     kept = offered_command(site)
     site.cli(f"backfill demo/tick {NINE} --force")
@@ -71,7 +70,7 @@ def test_a_failed_payment_that_was_forced_at_the_new_time(site):
 def test_a_missed_payment_that_was_made_at_the_new_time(site):
     site.deploy(file=[payment(6)])
     site.advance(8)
-    site.deploy(file=[payment(9)])
+    site.move_as_0_12(payment(9))
     kept = offered_command(site)
     site.advance(9)
     paid = run_next(site)
@@ -88,7 +87,7 @@ def test_a_failed_load_whose_payout_was_made_at_the_new_time(site):
     site.deploy(file=chain(6))
     site.advance(6)
     run_next(site, succeeded=False)
-    site.deploy(file=chain(9))
+    site.move_as_0_12(*chain(9))
     kept = offered_command(site)
     site.advance(9)
     loaded = run_next(site)
@@ -102,7 +101,7 @@ def test_resolving_the_skip_offers_only_a_backfill_that_runs(site, is_idempotent
     mail = hourly("mail", after="tick", idempotent=is_idempotent)
     site.deploy(file=[payment(6), mail])
     site.advance(6, work=True)
-    site.deploy(file=[payment(9), mail])
+    site.move_as_0_12(payment(9), mail)
     site.advance(9)
     offered = re.findall(r"fencepost (backfill .*)", site.cli(f"resolve demo/tick {NINE} --done --because paid"))
     for command in offered:
@@ -115,7 +114,7 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
     mail = hourly("mail", after="tick", idempotent=False, required=True)
     site.deploy(file=[payment(6), mail])
     site.advance(6, work=True)
-    site.deploy(file=[payment(9) | FIXED, mail])
+    site.move_as_0_12(payment(9) | FIXED, mail)
     site.advance(9)
     site.cli(f"resolve demo/tick {NINE} --not-needed --because paid")
     assert "would have repeated its period" in site.cli("runs --outstanding")
@@ -126,15 +125,15 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
 
 @pytest.mark.parametrize("has_load", [False, True])
 def test_a_command_stays_outdated_once_the_run_that_paid_is_pruned(site, has_load):
-    def deploy(hour):
-        site.deploy(file=[each | {"retention": "1m"} for each in (chain(hour) if has_load else [payment(hour)])])
+    def entries(hour):
+        return [each | {"retention": "1m"} for each in (chain(hour) if has_load else [payment(hour)])]
 
-    deploy(6)
+    site.send(*entries(6))
     if has_load:
         site.advance(6)
         run_next(site, succeeded=False)
     site.advance(8)
-    deploy(9)
+    site.move_as_0_12(*entries(9))
     kept = offered_command(site)
     site.advance(9, work=True)
     site.prune(10)
@@ -152,25 +151,12 @@ def restored(site):
     return site
 
 
-@pytest.mark.parametrize(("options", "status"), [("", 0), ("--dry-run", 10), ("--strict", 1)])
-def test_an_apply_does_not_call_a_time_before_a_restore_left_out(restored, options, status):
-    output = restored.deploy(file=[payment(6)], options=options, status=status)
-    assert f"may have run at {at(30)}, before the cluster was restored" in output
-    assert not re.search("left out|make up for|apply after", output)
-
-
-def test_a_time_after_a_restore_is_left_out(restored):
-    restored.cli("unfreeze --because checked")
-    restored.advance(32.5)
-    assert "a period is left out" in restored.deploy(file=[payment(8)])
-
-
-def test_a_retimed_skip_before_a_restore_may_have_run(restored):
+def test_a_former_time_whose_work_may_have_run_before_a_restore(restored):
     restored.deploy(file=[payment(6)])
     restored.cli("unfreeze --because checked")
-    span = f"demo/tick --from {at(30)} --to {at(30)}"
-    for command in ("runs", "status", f"why {span}", f"backfill {span}", f"backfill {span} --include-skipped"):
+    restored.advance(33, 34, work=True)
+    span = f"demo/tick --from {at(33)} --to {at(33)}"
+    for command in ("runs --outstanding", f"why {span}", f"backfill {span}", f"backfill {span} --include-skipped"):
         assert re.search("may have run.*restore|restore.*may have run", restored.cli(command)), command
-    assert "may have run before the restore." in Person(restored.owner, "").screen.partition("Was it done? [")[0]
-    restored.advance(33, 54, work=True)
+    restored.advance(54, work=True)
     assert restored.drain() == [9, 54]

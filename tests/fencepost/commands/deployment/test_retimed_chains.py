@@ -66,51 +66,24 @@ def test_strict_accepts_a_later_day_and_a_new_name_once_the_month_is_paid(office
 
 @pytest.mark.parametrize("once", [{"once": MONTHLY}, {}], ids=["once", "plain"])
 @pytest.mark.parametrize("rename", [{"renamed_from": "payroll"}, {}], ids=["renamed", "pruned"])
-def test_the_advice_for_a_day_that_has_passed_runs_the_chain_once(office, rename, once):
+def test_a_move_to_a_day_that_has_passed_runs_the_chain_once(office, rename, once):
     office.deploy(payroll("payroll", 20, **once), payslips("payroll"))
     office.live_until(2, 10)
     printed = office.deploy(payslips("wages"), payroll("wages", 1, **once, **rename))
-    assert office.paste(printed) == ["backfill"]
+    assert office.paste(printed) == []
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
 
 
-def test_without_once_the_start_that_is_advised_for_the_upstream_serves_the_chain(office):
-    office.deploy(payroll("payroll", 5), payslips("payroll"))
+def test_the_pause_that_is_advised_for_a_dependant_ends_before_a_shifted_payday(office):
+    once, wages = {"once": {"id": "payslips", "per": "month"}}, payroll("wages", 20, once=MONTHLY)
+    office.deploy(wages, entry("payslips", "report", cron="0 9 5 * *", **once))
     office.live_until(1, 10)
-    wages = payroll("wages", 20, renamed_from="payroll") | {"call": {"task": "pay", "args": {"bonus": 1}}}
-    printed = office.deploy(wages, payslips("wages"))
-    assert printed.count("will skip") == printed.count("hr/wages, hr/payslips will skip") == 1
-    (start,) = re.findall(r'start = "(\S+)"', printed)
-    office.deploy(wages | {"start": start}, payslips("wages"), options="--strict")
-    office.live_until(3, 31)
-    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
-
-
-@pytest.mark.parametrize("once", [{}, {"once": {"id": "payslips", "per": "month"}}], ids=["plain", "once_removed"])
-def test_the_pause_that_is_advised_for_a_dependant_ends_before_a_shifted_payday(office, once):
-    other_work = {} if once else {"call": {"task": "report", "args": {"bonus": 1}}}  # or the skip would need nobody
-    wages = payroll("wages", 20, once=MONTHLY)
-    office.deploy(wages, entry("payslips", "report", cron="0 9 5 * *", **once) | other_work)
-    office.live_until(1, 10)
-    if once:
-        office.deploy(wages, payslips("wages", **once), options="--strict")
-    (pause,) = re.findall("`fencepost (disable [^`]+)`", office.deploy(wages, payslips("wages")))
+    office.deploy(wages, payslips("wages", **once), options="--immediately")
+    (pause,) = re.findall("`fencepost (disable [^`]+)`", office.deploy(wages, payslips("wages"), options="--force"))
     office.cli(pause)
     office.live_until(3, 31)
     assert office.done == {"pay": [1, 2, 3], "report": [1, 2, 3]}
-
-
-def test_a_late_trigger_of_a_replacement_leaves_its_dependant_outstanding(office):
-    office.deploy(payroll("payroll", 20, once=MONTHLY), payslips("payroll"))
-    office.live_until(2, 10)
-    office.deploy(payroll("wages", 1, once=MONTHLY), payslips("wages"))
-    assert "prints the backfill of each dependant" in office.cli("trigger hr/wages")
-    office.live_until(2, 11)
-    assert office.outstanding() == [("payslips", "upstream_settled")]
-    assert office.paste(office.cli("runs --outstanding")) == ["backfill"]
-    office.live_until(3, 31)
-    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
 
 
 def test_a_late_trigger_needs_nothing_of_a_dependant_that_ran_under_its_former_trigger(office):
@@ -130,17 +103,6 @@ def test_a_dependant_follows_only_the_gap_of_its_new_upstream(office, once):
     office.cli("backfill hr/wages --from 2027-01-01T09:00:00Z --to 2027-02-01T09:00:00Z --force")
     office.live_until(2, 28)
     assert (office.done, office.outstanding()) == ({"pay": [1, 1, 2], "report": [1, 2]}, [])
-
-
-def test_the_gap_of_a_new_upstream_does_not_repeat_a_run_of_the_dependants_former_trigger(office):
-    office.deploy(payroll("payroll", 20), entry("payslips", "report", cron="0 9 5 * *"))
-    office.live_until(2, 7)
-    office.deploy(payroll("payroll", 20), payslips("payroll"))
-    office.live_until(2, 10)
-    office.deploy(payroll("wages", 1), payslips("wages"))
-    office.cli("backfill hr/wages --from 2027-02-01T09:00:00Z --to 2027-02-01T09:00:00Z")
-    office.live_until(2, 28)
-    assert office.done == {"pay": [1, 2], "report": [1, 2]}
 
 
 def test_a_payroll_that_keeps_its_once_id_is_renamed_while_it_waits_for_a_business_day(office):
@@ -166,17 +128,6 @@ def test_replacing_a_payroll_while_it_waits_for_a_business_day_leaves_its_depend
     assert (office.done, office.outstanding()) == ({"pay": [1, 3], "report": [1, 3]}, [])
 
 
-def test_a_gap_of_a_new_upstream_that_nobody_backfills_is_outstanding_for_the_chain(office):
-    office.deploy(payroll("payroll", 20, once=MONTHLY), payslips("payroll"))
-    office.live_until(2, 10)
-    office.deploy(payroll("wages", 1, once=MONTHLY), payslips("wages"))
-    office.live_until(2, 25)
-    assert office.outstanding() == [("payslips", "not_succeeded"), ("wages", "retimed")]
-    office.paste(office.cli("runs --outstanding"))
-    office.live_until(3, 31)
-    assert (office.done, office.outstanding()) == ({"pay": [1, 2, 3], "report": [1, 2, 3]}, [])
-
-
 def test_strict_accepts_a_holiday_that_moves_a_payday_into_the_past_and_it_becomes_outstanding(office):
     office.deploy(payroll("payroll", 25))
     office.live_until(1, 25)  # Monday, before the payment
@@ -197,10 +148,10 @@ def make_february_overdue_and_move_it_back(office):
 
 
 @pytest.mark.parametrize("name", ["payroll", "wages"])
-@pytest.mark.parametrize(("day", "pasted"), [(10, ["backfill"]), (24, []), (26, [])])
-def test_a_payday_that_a_pause_has_left_undecided_is_retimed_like_any_other(office, name, day, pasted):
+@pytest.mark.parametrize("day", [10, 24, 26])
+def test_a_payday_that_a_pause_has_left_undecided_is_retimed_like_any_other(office, name, day):
     make_february_overdue_and_move_it_back(office)
-    assert office.paste(office.deploy(payroll(name, day), payslips(name))) == pasted
+    assert office.paste(office.deploy(payroll(name, day), payslips(name))) == []
     office.live_until(3, 31)
     assert (office.done, office.outstanding()) == ({"pay": [2, 3], "report": [2, 3]}, [])
 
@@ -214,16 +165,14 @@ def let_february_wait_for_monday(office):
 
 
 @pytest.mark.parametrize("is_paused", [False, True])
-@pytest.mark.parametrize(("day", "skipped"), [(27, ["2027-02-27"]), (10, [])])
-def test_a_second_retiming_counts_the_payday_that_keeps_its_old_time(office, is_paused, day, skipped):
+@pytest.mark.parametrize("day", [27, 10])
+def test_a_second_retiming_counts_the_payday_that_keeps_its_old_time(office, is_paused, day):
     shift = let_february_wait_for_monday(office)
     if is_paused:
         office.cli("disable hr/payroll")
     office.deploy(payroll("payroll", 26) | shift, payslips("payroll"))
     printed = office.deploy(payroll("payroll", day) | shift, payslips("payroll"))
-    assert re.findall(r"will skip ([\d-]+)", printed) == skipped
-    assert "will run again" not in printed
-    assert "left out" not in printed
+    assert "warning" not in printed
     if is_paused:
         office.cli("enable hr/payroll")
     office.live_until(3, 31)

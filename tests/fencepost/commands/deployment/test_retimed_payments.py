@@ -7,12 +7,8 @@ from functools import partial
 from unittest.mock import AsyncMock
 
 import pytest
-from msgspec import UNSET
-from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.legacy.served_periods import MAX_PERIODS
-from fencepost.runner.management.deployment.checks import retiming
-from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.deployments import Site, hourly
 from tests.support.management import NOW_MS
 from tests.support.occurrences import FIXED, HOUR_MS, at, hour_of
 
@@ -72,47 +68,9 @@ def paid(site):
 @pytest.mark.parametrize("route", ["file", "code", "request"])
 def test_a_later_time_does_not_pay_again(paid, moved, route):
     note = paid.send(moved)["definition_notes"][0] if route == "request" else paid.deploy(**{route: [moved]})
-    assert f"demo/tick: it will skip {at(7)}" in note
+    assert at(31) in note
     assert paid_until(paid, 31) == [6, 31]
-    assert (skipped_repeats(paid), outstanding(paid)) == (surplus(7), [])
-
-
-def test_work_that_declares_nothing_is_protected(site):
-    site.deploy(file=[hourly("tick", "pay", cron="0 6 * * *")])
-    site.advance(6, 6.1, work=True)
-    assert "will skip" in site.deploy(file=[hourly("tick", "pay", cron="0 7 * * *")])
-    assert (paid_until(site, 31), skipped_repeats(site)) == ([6, 31], surplus(7))
-
-
-def test_the_upgrade_does_not_skip_undeclared_work_that_was_retimed_before_it(site, monkeypatch):
-    def as_of_version_11(*arguments, find=retiming._find_surplus):
-        periods, finding = find(*arguments)
-        return tuple(replace(each, guards_undeclared=UNSET) for each in periods), finding
-
-    monkeypatch.setattr(retiming, "_find_surplus", as_of_version_11)
-    for hour in (6, 7):
-        site.deploy(file=[hourly("load", cron=f"0 {hour} * * *"), payout()])
-        site.advance(6 + (hour - 6) / 2, work=True)
-    monkeypatch.undo()
-    assert (paid_until(site, 8), site.launched["load"]) == ([6], [6, 7])
-
-
-@pytest.mark.parametrize(("options", "status"), [("", 0), ("--strict", 1)])
-def test_the_advised_start_avoids_the_page(paid, options, status):
-    output = paid.deploy(file=[payment(7, **FIXED)], options=options, status=status)
-    paid.deploy(file=[payment(7, **FIXED) | advised_keys(output)], options="--strict")
-    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
-
-
-def test_a_repeat_that_a_start_has_hidden_still_needs_force_once_that_is_removed(paid):
-    paid.deploy(file=[payment(7, start=at(31))])
-    paid.advance(9, work=True)
-    paid.deploy(file=[payment(7)])
-    assert "backfill" not in paid.cli(f"why {occurrence(7)}")
-    paid.cli(f"backfill {occurrence(7)}")
-    assert paid.drain() == [6]
-    paid.cli(f"backfill {occurrence(7)} --force")
-    assert paid.drain() == [6, 7]
+    assert (skipped_repeats(paid), outstanding(paid)) == ([], [])
 
 
 @pytest.mark.parametrize(("hours", "backfilled"), [("5", [-19]), ("5,18", [-19, -6, 5])])
@@ -127,18 +85,18 @@ def test_a_backfill_from_before_the_creation_needs_force_to_repeat_the_first_day
     assert site.drain().count(5) == 1
 
 
-def test_a_time_that_is_added_during_a_pause_needs_force_if_its_day_has_pruned_history(paid):
+def test_a_time_that_is_added_during_a_pause_adds_nothing_to_a_day_that_has_pruned_history(paid):
     paid.cli("disable demo/tick")
     prune_payments(paid, 7)
     paid.advance(34)
     paid.deploy(file=[payment(9)])
     paid.cli(f"backfill demo/tick --from {at(9)} --to {at(33)}")
-    assert paid.drain() == [6, 33]
+    assert paid.drain() == [6, 30]
 
 
 @pytest.mark.parametrize("cause", ["surplus", "outage", "pause"])
 def test_only_a_forced_backfill_runs_it(paid, cause):
-    paid.deploy(file=[payment(7)])
+    paid.move_as_0_12(payment(7))
     if cause == "pause":
         paid.cli(f"disable demo/tick --until {at(9)}")
     paid.advance(7 if cause == "surplus" else 9, work=True)
@@ -168,17 +126,16 @@ def test_only_a_forced_backfill_runs_it(paid, cause):
         [payment(8 - n % 2, f"tick-{n}") for n in range(9)],
     ],
 )
-def test_further_edits_and_renames_keep_the_skip(paid, edits, is_pruned):
+def test_further_edits_and_renames_add_no_payment(paid, edits, is_pruned):
     if is_pruned:
         paid.prune(6.5)
     for edit in edits:
         paid.deploy(file=[edit or hourly("other")])
     assert paid_until(paid, 32) == [6, 32]
-    assert skipped_repeats(paid) == surplus(8, name=edits[-1]["name"])
 
 
 def test_next_and_why_predict_the_skip_and_the_list_explains_it(paid):
-    paid.deploy(file=[payment(7, **FIXED)])
+    paid.move_as_0_12(payment(7, **FIXED))
     rows = json.loads(paid.cli("next demo/tick -n 2 --json"))
     assert [row["skipped"] for row in rows] == ["earlier_definition", None]
     assert "the work is not idempotent" in paid.cli(f"why {occurrence(7)}")
@@ -189,11 +146,11 @@ def test_next_and_why_predict_the_skip_and_the_list_explains_it(paid):
 
 
 @pytest.mark.parametrize("other", [{"at": [at(8)]}, {"cron": "0 8 * * *"}])
-def test_only_the_moved_one_of_several_triggers_is_skipped(site, other):
+def test_only_the_moved_one_of_several_triggers_waits(site, other):
     site.send(payment(6, cron=None, triggers=[{"cron": "0 6 * * *"}, other]))
     site.advance(6, work=True)
     site.send(payment(7, cron=None, triggers=[{"cron": "0 7 * * *"}, other]))
-    assert (paid_until(site, 9), skipped_repeats(site)) == ([6, 8], surplus(7))
+    assert (paid_until(site, 9), skipped_repeats(site)) == ([6, 8], [])
 
 
 def test_a_monthly_payment_that_moves_to_the_28th(site):
@@ -204,14 +161,7 @@ def test_a_monthly_payment_that_moves_to_the_28th(site):
     january, february = 27 * 24 + 6, 58 * 24 + 6
     site.advance(january, february, work=True)
     site.prune(february + 100)
-    assert (site.launched["tick"], outstanding(site)) == ([6, february], surplus(january))
-
-
-def test_an_edit_after_the_skip_is_skipped_too(paid):
-    paid.deploy(file=[payment(7)])
-    paid.advance(7, work=True)
-    assert f"will skip {at(8)}" in paid.deploy(file=[payment(8)])
-    assert (paid_until(paid, 32), skipped_repeats(paid)) == ([6, 32], surplus(7, 8))
+    assert (site.launched["tick"], outstanding(site)) == ([6, february], [])
 
 
 async def test_an_old_replica_that_applies_between_the_check_and_the_commit(site, monkeypatch):
@@ -226,6 +176,7 @@ async def test_an_old_replica_that_applies_between_the_check_and_the_commit(site
 
     monkeypatch.setattr(site.owner.management.namespace_locks, "hold", lambda *_: nullcontext())  # as at another owner
     monkeypatch.setattr(site.live, "submit", submit_second)
+    assert (await site.post("apply", {"schedules": [payment(7)]}))["code"] == "stale_plan"
     await site.apply(payment(7))
     assert paid_until(site, 31) == [6, 31]
 
@@ -333,39 +284,14 @@ async def test_an_apply_waits_only_for_its_own_namespaces(site):
 
 @pytest.mark.parametrize("moved", [payment(7), payment(6, timezone="Atlantic/Cape_Verde")], ids=["cron", "zone"])
 def test_old_and_new_replicas_that_take_turns_all_day(paid, moved):
-    for turn in range(1, MAX_PERIODS + 2):
+    for turn in range(1, 34):
         paid.send(payment(6))
         paid.send(moved)
         paid.advance(6 + turn / 4, work=True)
-    assert (paid_until(paid, 31), skipped_repeats(paid)) == ([6, 31], surplus(7))
+    assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
 
 
-@pytest.mark.parametrize("failed_hour", [7, 8])
-def test_a_load_that_is_rerun_after_more_moves_than_a_schedule_keeps(site, monkeypatch, failed_hour):
-    monkeypatch.setattr("fencepost.runner.checkpoint.apply.legacy.served_periods.MAX_PERIODS", 3)
-    site.send(load(6), payout())
-    site.advance(6, work=True)
-    loads = {}
-    for hour in range(7, 14):
-        site.send(load(hour) | {"retry": {"attempts": 1}})
-        site.advance(hour)
-        loads[hour] = site.start()
-        site.finish(loads[hour], succeeded=hour != failed_hour)
-    site.cli(f"rerun {loads[failed_hour][0]}")
-    assert (paid_until(site, 37), skipped_repeats(site)) == ([6, 37], surplus(*range(7, 14)))
-
-
-@pytest.mark.parametrize("is_other_work", [False, True])
-def test_a_payment_between_the_check_and_the_commit(paid, monkeypatch, is_other_work):
-    paid.advance(29.999)
-    submit = paid.live.submit
-    monkeypatch.setattr(paid.live, "submit", lambda op: paid.advance(30, work=True) or submit(op))
-    warnings = paid.send(payment(7, **FIXED if is_other_work else {})).get("warnings")
-    assert (f"will skip {at(31)}" in str(warnings)) is is_other_work
-    assert (paid_until(paid, 55), outstanding(paid)) == ([6, 30, 55], surplus(31) * is_other_work)
-
-
-def test_a_restore_keeps_the_skip(paid):
+def test_a_restore_keeps_the_cutover(paid):
     paid.deploy(file=[payment(7)])
     paid.restore(6.5)
     assert paid_until(paid, 31) == [6, 31]
@@ -375,7 +301,6 @@ def test_a_payment_that_a_restore_may_have_lost_counts(paid):
     paid.restore(30.5)
     paid.deploy(file=[payment(7)])
     assert (paid_until(paid, 55), outstanding(paid)) == ([6, 55], [("tick", 30, "restored")])
-    assert skipped_repeats(paid) == surplus(31)
 
 
 @pytest.mark.parametrize("overlap", ["queue_all", "cancel_previous"])
@@ -389,63 +314,48 @@ def test_an_unfinished_payment_counts_and_is_left_alone(site, overlap):
 @pytest.mark.parametrize(
     ("command", "payments"),
     [
-        ("runs", [9]),
+        ("runs", []),
         (f"resolve {occurrence(6)} --done --because paid", []),
         (f"backfill {occurrence(6)} --include-skipped", [6]),
     ],
 )
-def test_a_missed_payment_is_made_at_the_new_time_unless_a_person_has_made_it(site, command, payments):
+def test_a_missed_payment_is_not_made_at_the_new_time(site, command, payments):
     site.deploy(file=[payment(6)])
     site.advance(8)
-    assert "will skip" not in site.deploy(file=[payment(9)])
+    site.deploy(file=[payment(9)])
     site.cli(command)
     assert paid_until(site, 10) == payments
 
 
 @pytest.mark.parametrize(
-    ("old", "hour", "edits", "payments", "skipped"),
+    ("old", "hour", "edits", "payments"),
     [
-        ("6,18", 6, ["7,19"], [6, 19], [7]),
-        ("6,18", 6, ["7,19", "6,18"], [6, 18], []),
-        ("6,18", 18, ["19,20", "21,22"], [6, 18], [21, 22]),
-        ("6", 6, ["7", "6,7"], [6, 7], []),
-        ("6", 5, ["7"], [7], []),
+        ("6,18", 6, ["7,19"], [6, 19]),
+        ("6,18", 6, ["7,19", "6,18"], [6, 18]),
+        ("6,18", 18, ["19,20", "21,22"], [6, 18]),
+        ("6", 6, ["7", "6,7"], [6, 7]),
+        ("6", 5, ["7"], [7]),
     ],
 )
-def test_a_day_keeps_its_number_of_payments(site, old, hour, edits, payments, skipped):
+def test_a_day_keeps_its_number_of_payments(site, old, hour, edits, payments):
     site.deploy(file=[payment(old)])
     paid_until(site, hour)
     for hours in edits:
         site.deploy(file=[payment(hours)])
-    assert (paid_until(site, 23), skipped_repeats(site)) == (payments, surplus(*skipped))
+    assert (paid_until(site, 23), skipped_repeats(site)) == (payments, [])
 
 
 def test_any_earlier_payment_of_the_period_counts(site):
     site.deploy(file=[payment("6,12")])
     site.advance(6, 14, work=True)
-    assert "will skip" in site.deploy(file=[payment("7,15")])
-    assert (paid_until(site, 16), skipped_repeats(site)) == ([6], surplus(15))
-
-
-@pytest.mark.parametrize(
-    ("moved", "payments"),
-    [
-        (payment(7, idempotent=True), [6, 7]),
-        (hourly("tick", "pay", at=[at(7), at(31)], idempotent=False), [6, 7]),
-        (hourly("tick", "pay", every="54m", idempotent=False), [6, 7]),
-    ],
-    ids=["true", "at", "every"],
-)
-def test_other_work_and_other_triggers_run(paid, moved, payments):
-    paid.deploy(file=[payment(7)])
-    assert "will skip" not in paid.deploy(file=[moved], options="--force")
-    assert (paid_until(paid, 7), outstanding(paid)) == (payments, [])
+    site.deploy(file=[payment("7,15")])
+    assert (paid_until(site, 16), skipped_repeats(site)) == ([6], [])
 
 
 def test_a_close_run_on_the_next_day_is_paid(site):
     site.deploy(file=[payment(23)])
     site.advance(23, work=True)
-    assert "that is the next period's run" in site.deploy(file=[payment(0)])
+    site.deploy(file=[payment(0)])
     assert paid_until(site, 24) == [23, 24]
 
 
@@ -454,20 +364,10 @@ def test_a_retimed_load_runs_again_without_its_payout(site, is_declared):
     dependants = [hourly("check", after="load", idempotent=True), payout("check")]
     site.deploy(file=[load(6), *dependants])
     site.advance(6, work=True)
-    note = site.deploy(file=[load(7), *dependants * is_declared], options="" if is_declared else "--force")
-    assert f"demo/tick will skip {at(7)}" in note
+    site.move_as_0_12(load(7), *dependants * is_declared)
     assert (paid_until(site, 31), site.launched["check"], skipped_repeats(site)) == ([6, 31], [6, 7, 31], surplus(7))
     site.cli(f"backfill {occurrence(7)} --force")
     assert (site.drain(), skipped_repeats(site)) == ([6, 31, 7], [])
-
-
-def test_a_payout_stays_skipped_if_the_edit_is_undone_during_the_second_load(site):
-    site.deploy(file=[load(6), payout()])
-    site.advance(6, work=True)
-    site.deploy(file=[load(7), payout()])
-    site.advance(7, 7.1)
-    site.deploy(file=[load(6), payout()])
-    assert (site.drain(), site.launched["load"]) == ([6], [6, 7])
 
 
 def test_a_payout_that_still_waits_counts(site):
@@ -475,29 +375,16 @@ def test_a_payout_that_still_waits_counts(site):
     site.deploy(file=[load(6) | concurrent, payout()])
     site.advance(6)
     slow = site.start()
-    site.deploy(file=[load(7) | concurrent, payout()])
+    site.move_as_0_12(load(7) | concurrent, payout())
     site.advance(7, work=True)
     site.finish(slow)
     assert (site.drain(), skipped_repeats(site)) == ([6], surplus(7))
 
 
-def test_a_payout_whose_load_failed_is_made_at_the_new_time(site):
-    site.deploy(file=[load(6) | {"retry": {"attempts": 1}}, payout()])
-    site.advance(6)
-    site.finish(site.start(), succeeded=False)
-    assert "will skip" not in site.deploy(file=[load(7), payout()])
-    assert paid_until(site, 8) == [7]
-
-
-def test_a_payment_that_begins_to_follow_a_later_load(paid):
-    assert "will skip" in paid.deploy(file=[load(7), payout()])
-    assert (paid_until(paid, 31), skipped_repeats(paid)) == ([6, 31], surplus(7))
-
-
 def test_one_forced_backfill_runs_the_whole_chain(site):
     site.deploy(file=[load(6) | {"idempotent": False}, payout()])
     site.advance(6, work=True)
-    site.deploy(file=[load(7) | {"idempotent": False}, payout()])
+    site.move_as_0_12(load(7) | {"idempotent": False}, payout())
     assert (paid_until(site, 7), outstanding(site)) == ([6], [])
     site.cli(f"backfill {occurrence(7, 'load')} --force")
     assert (site.drain(), outstanding(site)) == ([6, 7], [])
@@ -527,19 +414,8 @@ def test_an_origin_keeps_its_times(site, event):
 
 
 @pytest.mark.parametrize(
-    ("origins", "payments", "skipped"),
-    [([8], [6, 18], [8]), ([11], [6], [11]), ([12], [6, 12], []), ([6], [6, 16], []), ([8, 6, 9], [6, 19], [9])],
+    "moved", [payment(9), payment(9, "tick-2"), interval(9, every="24h")], ids=["cron", "replaced", "origin"]
 )
-@pytest.mark.parametrize("is_pruned", [False, True])
-def test_a_first_run_within_half_an_interval_is_skipped(paid, origins, payments, skipped, is_pruned):
-    if is_pruned:
-        paid.prune(6.5)
-    warnings = [paid.deploy(file=[interval(origin)]) for origin in origins]
-    assert ("will skip" in warnings[-1]) is bool(skipped)
-    assert (paid_until(paid, 20), skipped_repeats(paid)) == (payments, surplus(*skipped))
-
-
-@pytest.mark.parametrize("moved", [payment(9), payment(9, "tick-2"), interval(9)], ids=["cron", "replaced", "origin"])
 @pytest.mark.parametrize("cause", ["outage", "pause"])
 @pytest.mark.parametrize("is_triggered_first", [True, False])
 def test_a_missed_payment_that_was_triggered_is_not_made_again(site, moved, cause, is_triggered_first):
@@ -550,51 +426,12 @@ def test_a_missed_payment_that_was_triggered_is_not_made_again(site, moved, caus
     if is_triggered_first:
         site.cli("trigger demo/tick")
         site.drain()
-    assert (f"will skip {at(9)}" in site.deploy(file=[moved | {"required": False}])) is is_triggered_first
+    site.deploy(file=[moved | {"required": False}])
     if not is_triggered_first:
         site.advance(8.5)
         site.cli(f"trigger demo/{moved['name']}")
         site.drain()
-    assert (len(paid_until(site, 10)), skipped_repeats(site)) == (1, surplus(9, name=moved["name"]))
-
-
-def test_strict_accepts_a_move_after_a_manual_run_and_its_start_avoids_the_page(site):
-    site.deploy(file=[payment(6)])
-    site.advance(8)
-    site.cli("trigger demo/tick")
-    site.drain()
-    warning = site.deploy(file=[payment(9, **FIXED)], options="--strict")
-    assert f"may have run at {at(8)}" in warning
-    site.deploy(file=[payment(9, **FIXED) | advised_keys(warning)], options="--strict")
-    assert (paid_until(site, 33), outstanding(site)) == ([8, 33], [("tick", 6, "missed_window")])
-
-
-def trigger_and_cancel(site):
-    run_id = asyncio.run(site.post("trigger"))["run_id"]
-    site.cli(f"cancel {run_id}")
-
-
-def test_a_manual_run_of_another_day_or_without_a_launch_does_not_count(paid):
-    paid.advance(23)
-    paid.cli("trigger demo/tick")
-    paid.drain()
-    paid.advance(32)
-    trigger_and_cancel(paid)
-    assert "will skip" not in paid.deploy(file=[payment(9)])
-    assert paid_until(paid, 33) == [6, 23, 33]
-
-
-def test_more_manual_runs_than_are_searched_count_as_a_payment(site, monkeypatch):
-    monkeypatch.setattr("fencepost.runner.checkpoint.tables.legacy.surplus.MAX_RECORDS", 2)
-    site.deploy(file=[payment(6)])
-    site.advance(8)
-    site.cli("trigger demo/tick")
-    site.drain()
-    for hour in (8.1, 8.2):
-        site.advance(hour)
-        trigger_and_cancel(site)
-    site.deploy(file=[payment(9)])
-    assert paid_until(site, 10) == [8]
+    assert (len(paid_until(site, 10)), skipped_repeats(site)) == (1, [])
 
 
 def test_a_payout_that_was_triggered_after_its_load_failed(site):
@@ -603,7 +440,7 @@ def test_a_payout_that_was_triggered_after_its_load_failed(site):
     site.finish(site.start(), succeeded=False)
     site.cli("trigger demo/tick")
     site.drain()
-    assert f"demo/tick will skip {at(7)}" in site.deploy(file=[load(7), payout()])
+    site.move_as_0_12(load(7), payout())
     assert (paid_until(site, 8), outstanding(site)) == (
         [6],
         [("load", 6, "exit"), ("tick", 6, "not_succeeded")],
@@ -611,90 +448,7 @@ def test_a_payout_that_was_triggered_after_its_load_failed(site):
     assert skipped_repeats(site) == surplus(7)
 
 
-def test_an_origin_beside_listed_times_keeps_the_rule_of_half_an_interval(site):
-    def deploy(origin):
-        site.send(payment(0, cron=None, triggers=[{"every": "24h", "origin": at(origin)}, {"at": [at(26)]}]))
-
-    deploy(23)
-    site.advance(23, work=True)
-    deploy(25)
-    assert (paid_until(site, 27), outstanding(site)) == ([23, 26], surplus(25))
-
-
-def test_origins_that_postpone_a_payment_step_by_step_warn_of_the_gap(site):
-    site.deploy(file=[interval(6)])
-    site.advance(6, work=True)
-    assert "left out" not in site.deploy(file=[interval(21)])
-    assert "left out" in site.deploy(file=[interval(26)])
-
-
-def test_a_new_origin_of_other_work_is_only_reported(paid):
-    assert "will run again" in paid.deploy(file=[interval(8, idempotent=True)], options="--strict")
-    assert paid_until(paid, 8) == [6, 8]
-
-
 def prune_payments(site, hour):
     site.advance(hour, work=True)
     site.prune(hour)
     assert not site.db.execute("SELECT 1 FROM runs").fetchall()
-
-
-@pytest.mark.parametrize("is_pruned", [False, True])
-def test_a_backfill_with_an_earlier_time_but_a_later_date_counts_as_that_dates_payment(site, is_pruned):
-    """Hour 30 is 23:00 of day 1 in Phoenix, hour 29 is 00:00 of day 2 in Bogota, and hour 41 is later on day 2."""
-    site.deploy(file=[payment(23, timezone="America/Phoenix", retention="1m")])
-    site.advance(6, 30, 30.5, work=True)
-    site.follow(site.deploy(file=[payment(0, timezone="America/Bogota", retention="1m")]), "backfill")
-    site.drain()
-    if is_pruned:
-        prune_payments(site, 31)
-    warning = site.deploy(file=[payment(17, retention="1m")])
-    assert (advised_keys(warning), "fencepost backfill" in warning) == ({"start": at(65)}, False)
-    assert (paid_until(site, 42), outstanding(site)) == ([6, 29, 30], surplus(41))
-    assert "fencepost backfill" not in site.cli("runs --outstanding")
-
-
-def test_the_date_of_a_pruned_payment_outlasts_a_start_that_is_removed_and_added(site):
-    """Hour 12 begins day 2 in the first zone. In Phoenix, hour 24 is on day 1, and hour 48 on day 2."""
-    site.deploy(file=[payment(0, timezone="Etc/GMT-12", retention="1m")])
-    site.advance(12, 18, work=True)
-    moved = payment(17, timezone="America/Phoenix", retention="1m")
-    assert at(72) in site.deploy(file=[moved], options="--force")
-    site.deploy(file=[moved | {"start": at(72)}], options="--strict")
-    prune_payments(site, 31)
-    site.deploy(file=[moved], options="--force")
-    site.prune(31)
-    site.deploy(file=[moved | {"start": at(72)}], options="--strict")
-    assert paid_until(site, 72) == [12, 72]
-
-
-def test_the_date_of_a_pruned_backfill_outlasts_further_edits_in_its_zone(site):
-    """Hour 13 is 01:00 of day 2 in the new zone, but on day 1 in UTC."""
-    site.deploy(file=[payment(9, retention="1m")])
-    site.advance(9, 14, work=True)
-    zone = {"timezone": "Etc/GMT-12", "retention": "1m"}
-    site.follow(site.deploy(file=[payment(1, **zone)]), "backfill")
-    site.drain()
-    prune_payments(site, 15)
-    for hour in (20, 21, 22):
-        site.clock.now_ms += 1_000
-        warning = site.deploy(file=[payment(hour, **zone)])
-        assert "fencepost backfill" not in warning
-    site.deploy(file=[payment(22, **zone) | advised_keys(warning)], options="--strict")
-    assert paid_until(site, 58) == [9, 13, 58]
-
-
-def test_a_time_that_an_origin_never_had_does_not_hide_a_lost_date(site):
-    """Day 1 is paid at hour 9. In the first zone, hour 15 would be on day 2."""
-
-    def daily(hour, zone):
-        return hourly("tick", "pay", every="1d", origin=at(hour), timezone=zone, idempotent=False, retention="1m")
-
-    site.deploy(file=[daily(9, "Etc/GMT-12")])
-    site.advance(9, work=True)
-    prune_payments(site, 24)
-    for hour, edit in ((25, daily(15, "UTC")), (26, daily(21, "UTC"))):
-        site.advance(hour)
-        site.deploy(file=[edit], options="--strict")
-    site.advance(36.5)
-    assert "no run is left" in site.deploy(file=[daily(14, "Etc/GMT-12")], options="--strict", status=1)

@@ -1,4 +1,4 @@
-"""What a person is shown about a daily payment that was made at 06:00, and then moved to 07:00."""
+"""What a person is shown about a daily payment that was made at 06:00, and that release 0.12.0 then moved to 07:00."""
 
 import asyncio
 import json
@@ -18,12 +18,10 @@ from tests.support.recovering import UNNEEDED, Person
 def moved_payment(tmp_path, **settings):
     """The edit also changes the work, so that the skip is outstanding."""
     site = Site(tmp_path)
-    for hour in (6, 7):
-        payment = hourly(
-            "tick", f"pay-{hour}", cron=f"0 {hour} * * *", idempotent=False, **{"required": False} | settings
-        )
-        site.deploy(file=[payment, hourly("receipt", after="tick", required=False)])
-        site.advance(6, work=True)
+    keys, receipt = {"idempotent": False, "required": False} | settings, hourly("receipt", after="tick", required=False)
+    site.send(hourly("tick", "pay-6", cron="0 6 * * *", **keys), receipt)
+    site.advance(6, work=True)
+    site.move_as_0_12(hourly("tick", "pay-7", cron="0 7 * * *", **keys), receipt)
     return site
 
 
