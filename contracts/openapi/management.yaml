@@ -1755,6 +1755,14 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: immediately
+        in: query
+        required: false
+        description: Make new times, and those that are waiting for a cutover, take effect at once. That can repeat
+          a period or leave one out, which a warning names.
+        schema:
+          type: boolean
+          default: false
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
       - $ref: '#/components/parameters/min_version'
@@ -6642,6 +6650,25 @@ components:
           type:
           - integer
           - 'null'
+    CutoverForm:
+      description: A change of times that has yet to take effect.
+      type: object
+      required:
+      - at
+      - former
+      - timezone
+      properties:
+        at:
+          description: the new times begin after this.
+          type: string
+        former:
+          description: the triggers that stay in force until then.
+          type: array
+          items:
+            $ref: '#/components/schemas/TriggerBody'
+        timezone:
+          description: of those triggers.
+          type: string
     Decided:
       description: The change is committed.
       type: object
@@ -7171,6 +7198,8 @@ components:
         local:
           type: string
         rule:
+          description: the special case that applies, if any. While new times wait for their cutover, it is `former_time`
+            for the occurrences before that, and `cutover` for the first one after it.
           type:
           - string
           - 'null'
@@ -9138,6 +9167,8 @@ components:
         local:
           type: string
         rule:
+          description: the special case that applies, if any. While new times wait for their cutover, it is `former_time`
+            for the occurrences before that, and `cutover` for the first one after it.
           type:
           - string
           - 'null'
@@ -11315,6 +11346,9 @@ components:
           - hour
           - hour_unless_queued
           - next_occurrence
+        cutover:
+          description: present while its new times wait, because they would add a run to a period or take one away.
+          $ref: '#/components/schemas/CutoverForm'
     ScheduleName:
       description: Identifies a schedule or endpoint. Body of POST /v1/delete.
       type: object
@@ -13387,7 +13421,7 @@ components:
           description: 'the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
             `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if
             it will have one; `blocked` if something is in its way; `waits` while a run of the schedule that it
-            runs after has not ended.'
+            runs after has not ended; `cutover` for the time after which a change of times takes effect.'
           type: string
         run_id:
           description: its run, or the blocking run; null if there is neither.
