@@ -50,9 +50,10 @@ class OnceShop:
             if not dry_run:
                 self.done[name].append((run.local_time.date() - self._midnight.date()).days)
 
-    def edit(self, **changes):
+    def edit(self, *, immediately=False, **changes):
         self._payout = {key: value for key, value in (self._payout | changes).items() if value is not None}
-        self.client.put_schedule("shop/pay", task="pay", idempotent=False, **{"params": PARAMS} | self._payout)
+        keys = {"params": PARAMS} | self._payout
+        self.client.put_schedule("shop/pay", task="pay", idempotent=False, immediately=immediately, **keys)
 
     def add_dependant(self, name="report", after="pay", **settings):
         self.client.put_schedule(f"shop/{name}", task=name, after=after, params=PARAMS, **settings)

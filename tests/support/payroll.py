@@ -78,10 +78,12 @@ class Payroll(ScheduleDriver):
     def row(self, name="tick"):
         return queries.schedule_named(self.db, "demo", name)
 
-    async def edit(self, *, force=False, **changes):
+    async def edit(self, *, force=False, immediately=False, **changes):
         """Apply the definition with these changes, after which it keeps them. None removes a key."""
         self.settings = {key: value for key, value in (self.settings | changes).items() if value is not None}
-        return await self.apply(self.settings, *self.others, force=str(force).lower())
+        return await self.apply(
+            self.settings, *self.others, force=str(force).lower(), immediately=str(immediately).lower()
+        )
 
     async def change(self, path, **fields):
         reply = await self.post(path, NAME | fields)

@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Cutover
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import DiagnoseTarget
-from fencepost.runner.planning.calendars import edited_row
 from fencepost.runner.planning.cutovers import Decision
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift.replanning import replan
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 from fencepost.runner.workers.fleet import Fleet

@@ -18,7 +18,8 @@ from fencepost.runner.checkpoint.apply.schedules.first_watermark import keeps_pl
 from fencepost.runner.checkpoint.ops.schedule_ops import Cutover, Replanned
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
-from fencepost.runner.planning.calendars import edited_row, stored_timing
+from fencepost.runner.planning.calendars import stored_timing
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift import moves as placing
 from fencepost.runner.planning.shift.pauses import is_paused, unexcused
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, MissedReason, Moves, PauseStart, ScheduleSpec, at_times

@@ -214,7 +214,8 @@ def test_reading_the_time_raises_if_its_zone_was_not_kept(cause, monkeypatch, ca
     billing.client.advance(1.5 * DAY)
     if cause == "older cluster version":
         with monkeypatch.context() as patch:
-            patch.setattr(Feature.LOCAL_TIMES, "since", 1_000)
+            for feature in (Feature.LOCAL_TIMES, Feature.CUTOVERS):
+                patch.setattr(feature, "since", 1_000)
             billing.put(every=DAY)
     else:
         for hours in range(MAX_FORMER_ZONES + 1):

@@ -28,15 +28,15 @@ def payments():
     return paid
 
 
-def test_a_schedule_that_is_moved_to_the_next_local_date_pays_once_and_logs_the_skip(payments, logged):
+def test_an_immediate_move_logs_the_run_that_it_adds(payments, logged):
     client = Client(now=START)
     client.put_schedule("shop/pay", task="pay", cron="0 6 * * *")
     client.advance(timedelta(hours=7))
     assert logged() == []
-    moved = client.put_schedule("shop/pay", task="pay", cron="0 1 * * *", timezone="Etc/GMT-12")
+    moved = client.put_schedule("shop/pay", task="pay", cron="0 13 * * *", immediately=True)
     client.advance(timedelta(hours=7))
-    assert (len(payments), logged()) == (1, moved.warnings)
-    assert "shop/pay will skip" in logged()[0]
+    assert (len(payments), logged()[:1]) == (2, moved.warnings)
+    assert "gets a further run" in logged()[0]
 
 
 async def test_the_asyncio_client_logs_the_warning_of_each_apply(logged):

@@ -94,7 +94,7 @@ def test_no_edit_pays_a_day_again(payouts, edit):
         payouts.put(timezone="America/New_York")
     payouts.until(6, hour=23)
     assert payouts.paid == [5, 6]
-    assert [run.period.verdict for run in payouts.client.runs(state="Skipped")] == ["settled"]
+    assert [run.period.verdict for run in payouts.client.runs(state="Skipped")] == ["settled"] * (edit == "delete")
 
 
 def test_a_month_that_ran_before_once_was_added_is_held(payouts):

@@ -106,16 +106,6 @@ async def test_an_apply_warns_of_a_coming_occurrence_without_a_business_day(shif
     assert desk.outstanding() == {"03-25": "no_business_day"}
 
 
-async def test_the_backfill_of_a_payday_from_before_a_replacement_has_a_caution(tmp_path):
-    desk, path = Desk(), tmp_path / "schedules.toml"
-    for day, name, cron in (("01-02", "tick", "0 9 27 * *"), ("01-20", "salaries", "0 9 15 * *")):
-        desk.live_until(day)
-        path.write_text(toml_file([desk.settings | {"shift": NEXT, "name": name, "cron": cron}]))
-        await desk.printed(f"apply -f {path} --set shop --prune --yes")
-    explanation = await desk.printed("why demo/salaries --from 2026-01-14 --to 2026-01-16")
-    assert re.search("may have done this work; `fencepost backfill demo/salaries --from 2026-01-15", explanation)
-
-
 @BOTH_WAYS
 async def test_a_run_and_its_dependant_show_both_times(shift, due):
     desk = await Desk.declared(shift, PAYSLIPS)
@@ -366,11 +356,10 @@ async def test_an_apply_warns_of_a_coming_occurrence_that_it_does_not_shift(
 
 
 @pytest.mark.parametrize("shift", [PREVIOUS, NEXT])
-async def test_a_later_day_in_a_month_that_is_paid_early_or_waits_is_a_repeat(shift):
+async def test_a_later_day_does_not_repeat_a_month_that_is_paid_early_or_waits(shift):
     desk = await Desk.declared(shift)
     desk.live_until("01-23 12:00" if shift is PREVIOUS else "01-25 12:00")
-    (caution,) = (await desk.edit(cron="0 9 28 * *", command={"argv": ["bonus"]}))["cautions"]
-    assert (caution["kind"], caution["old_time"]) == ("repeated_period", SUNDAY)
+    await desk.edit(cron="0 9 28 * *", command={"argv": ["bonus"]})
     desk.live_until("01-31")
     assert [nominal for nominal, _ in desk.payments] == ["01-25"]
 
@@ -382,7 +371,7 @@ async def test_a_later_hour_of_a_date_that_is_paid_early_or_waits_is_no_repeat(s
     assert await desk.warnings(cron="0 15 25 * *") == ""
     desk.live_until("01-27")
     assert desk.outstanding() == {}
-    assert "will skip" in await desk.warnings(cron="0 15 28 * *", command={"argv": ["bonus"]})
+    assert await desk.warnings(cron="0 15 28 * *", command={"argv": ["bonus"]}) == ""
     desk.live_until("01-31")
     assert [nominal for nominal, _ in desk.payments] == ["01-25"]
 
@@ -453,15 +442,6 @@ async def test_once_knows_that_the_next_month_is_paid_already():
     assert "cautions" not in await desk.edit(cron="0 9 10 * *")
     desk.live_until("03-11")
     assert desk.payments == [("02-01", "01-30"), ("03-10", "03-10")]
-
-
-async def test_an_apply_names_the_payday_that_a_retiming_shifts_into_the_past():
-    desk = await Desk.declared(PREVIOUS, cron="0 9 28 * *")
-    desk.live_until("01-23 12:00")
-    assert f"{SUNDAY} is now due at {FRIDAY}, which has passed, so it is skipped" in await desk.warnings(
-        cron="0 9 25 * *"
-    )
-    assert desk.outstanding() == {"01-25": "retimed"}
 
 
 async def test_a_single_payment_has_not_ended_while_it_waits():

@@ -14,8 +14,9 @@ from fencepost.models.shift import Shift
 from fencepost.runner.calendar import occurrences, tallies
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
 from fencepost.runner.checkpoint.records import Head
-from fencepost.runner.planning.calendars import edited_row, whole_timing
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.cutovers import decide
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, Manual, ServedPeriod
 from tests.support.checkpoint import spec
 

@@ -278,7 +278,7 @@ def _coverage(commit: Commit, edit: Edit, handover: Handover) -> occurrence.Cove
 
 
 def _former_zones(commit: Commit, db: sqlite3.Connection, edit: Edit) -> str | None:
-    stored, splice = edit.stored, edit.cutover and edit.cutover.splice
+    stored, splice = edit.stored, None if edit.cutover is None else edit.cutover.splice
     if splice is None:
         if stored is None or edit.spec.is_rule or not commit.has(Feature.LOCAL_TIMES):
             return None

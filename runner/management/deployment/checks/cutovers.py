@@ -4,7 +4,8 @@
 """
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -29,7 +30,7 @@ from fencepost.runner.management.deployment.checks.chains import root_after_appl
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms.due_times import past_until_ms
-from fencepost.runner.planning.calendars import edited_row, whole_timing
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.cutovers import (
     Comparison,
     Decision,
@@ -38,8 +39,13 @@ from fencepost.runner.planning.cutovers import (
     first_time_without_wait_ms,
     listed_past_times,
 )
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift.pauses import unexcused
-from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec, counts_from_apply
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, After, Manual, ScheduleSpec, counts_from_apply
+
+_MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
+_MAX_NAMED: Final = 4
+"""How many added or lost runs a warning examines. Between zones, a daily job has two at most."""
 
 
 class Change(NamedTuple):
@@ -109,7 +115,10 @@ def _starts_afresh(source: Schedule, old_root: Schedule, new_root: ScheduleSpec,
     if source.deleted_ms is None:
         return False
     unit = max(unit_of(each.trigger) or Unit.DAY for each in (old_root.spec, new_root))
-    return counts_from_apply(new_root.trigger) or now_ms - source.deleted_ms > length_ms(unit)
+    # The period of its last run can end later in another zone, and `shift` can make a run early.
+    margin_ms = 0 if old_root.spec.timezone == new_root.timezone else _MAX_ZONE_DIFFERENCE_MS
+    margin_ms += MAX_MOVE_MS if old_root.spec.shift or new_root.shift else 0
+    return counts_from_apply(new_root.trigger) or now_ms - source.deleted_ms > length_ms(unit) + margin_ms
 
 
 def _backup_ms(context: Context) -> int:
@@ -193,13 +202,20 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
 def _warn_of_effects(spec: ScheduleSpec, found: Comparison, after_ms: int) -> Iterator[Finding]:
     """Name the periods that a change repeats or leaves out because it does not wait."""
     former_ms, withheld_ms, _ = found.boundary
-    added_ms = next(found.new.times_after(max(after_ms, (spec.start_ms or 0) - 1)), None)
-    if added_ms is not None and added_ms <= (withheld_ms or 0):
-        code = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
-        yield Finding(code, spec.qualified_name, _period_facts(found.new, added_ms))
-    dropped_ms = next(found.old.times_after(found.old.passed_ms), None)
-    if dropped_ms is not None and dropped_ms <= (former_ms or 0):
-        yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, _period_facts(found.old, dropped_ms))
+    code = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
+    for facts in _periods_between(found.new, max(after_ms, (spec.start_ms or 0) - 1), withheld_ms or 0):
+        yield Finding(code, spec.qualified_name, facts)
+    for facts in _periods_between(found.old, found.old.passed_ms, former_ms or 0):
+        yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, facts)
+
+
+def _periods_between(side: Side, after_ms: int, until_ms: int) -> list[dict[str, str]]:
+    """Return each period that has an occurrence in a span, with the first of them."""
+    periods: dict[str, dict[str, str]] = {}
+    for at_ms in islice(takewhile(lambda each: each <= until_ms, side.times_after(after_ms)), _MAX_NAMED):
+        facts = _period_facts(side, at_ms)
+        periods.setdefault(facts["period"], facts)
+    return list(periods.values())
 
 
 def _period_facts(side: Side, at_ms: int) -> dict[str, str]:

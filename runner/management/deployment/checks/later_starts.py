@@ -3,10 +3,10 @@
 The schedule stores one for each local date, and the planner records it when it would have been due.
 """
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import timedelta
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -17,12 +17,14 @@ from fencepost.runner.calendar.cron.fire_times import offset_s
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Unit, before_date_ms, length_ms, per_of, unit_of
 from fencepost.runner.calendar.timing import last_run_ms
+from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.omissions import MAX_STORED
 from fencepost.runner.checkpoint.ops import schedule_ops
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.management.deployment.checks.chains import work_after_apply
@@ -38,13 +40,13 @@ class StartEdit(NamedTuple):
     """An edit of a schedule that starts later, or that has omissions from an earlier edit.
 
     Attributes:
-        held_ms: the coming times that its former `once` would have skipped.
+        done_until_ms: up to then, its coming occurrences need no run because of `once`.
     """
 
     spec: ScheduleSpec
     source: Schedule
     is_required: bool
-    held_ms: Container[int]
+    done_until_ms: int
 
 
 class StartReview(NamedTuple):
@@ -70,8 +72,17 @@ def read_start_edits(context: Context, spec: ScheduleSpec) -> Iterator[StartEdit
     work = [each for each in work_after_apply(context, spec) if not each.shadow]
     is_required = any(each.is_required for each in work)
     if is_required or any(map(is_not_idempotent, work)):
-        held = () if source.spec.once == spec.once else held_ahead(commit, source, source, commit.now_ms)
-        yield StartEdit(spec, source, is_required, held)
+        held_ms = held_ahead(commit, source, source, commit.now_ms)
+        done_ms = takewhile(lambda at_ms: source.spec.once != spec.once or _is_done(commit, source, at_ms), held_ms)
+        yield StartEdit(spec, source, is_required, max(done_ms, default=0))
+
+
+def _is_done(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    stamp = holders.new_stamp(commit, schedule, at_ms)
+    if stamp is None:
+        return False
+    holding = holders.holding_for(commit, schedule.spec.namespace, stamp)
+    return holding.judge(holders.work_of_occurrence(schedule.spec, stamp.day)).verdict == "settled"
 
 
 def check_start_edit(context: Context, edit: StartEdit) -> StartReview:
@@ -85,7 +96,7 @@ def check_start_edit(context: Context, edit: StartEdit) -> StartReview:
         found = (
             each for each in found if not any(_dates_of(other).includes(day_of(new, each.at_ms)) for other in kept)
         )
-        omissions = [each for each in islice(found, MAX_STORED + 1) if each.at_ms not in edit.held_ms]
+        omissions = list(islice(found, MAX_STORED + 1))
         added = [each for each in omissions if each not in edit.source.omissions]
         findings = [_warn(context, edit, new, added[0])] if added and _is_news(edit) else []
         stored = sorted([*kept, *omissions], key=lambda each: each.at_ms) if edit.is_required or edit.spec.once else []
@@ -108,7 +119,7 @@ def _owed_after_ms(edit: StartEdit, new: Timing, now_ms: int) -> int:
     """Return the time after which the former definition had occurrences to run, or to record as omitted."""
     source = edit.source
     old = whole_timing(source)
-    following = next_run(old, past_until_ms(source, now_ms))
+    following = next_run(old, max(past_until_ms(source, now_ms), edit.done_until_ms))
     times_ms = [each.at_ms for each in (*source.omissions, following) if each is not None and each.at_ms > now_ms]
     if following is not None and following.at_ms <= now_ms:
         return now_ms  # it waits for a business day

@@ -18,8 +18,8 @@ from fencepost.runner.management.deployment.checks.chains import root_after_appl
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.params import default_target
-from fencepost.runner.planning.calendars import edited_row
 from fencepost.runner.planning.cutovers import compare_rows
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.target_fields import program_of, work_of
 

@@ -19,7 +19,8 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
 from fencepost.runner.management.forms import due_times
-from fencepost.runner.planning.calendars import edited_row, whole_timing
+from fencepost.runner.planning.calendars import whole_timing
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.late_starts import may_start
 from fencepost.runner.planning.shift.moves import Placed, place
 from fencepost.runner.planning.shift.pauses import is_paused, unexcused

@@ -225,6 +225,9 @@ def test_a_new_name_argument_and_time_are_refused_if_they_repeat_the_day(site, t
     assert payments_at(site, 1) == 1
     new = tenant("new", **trigger)
     refusal = site.refused(PRUNE, file=[load, new])
+    if choice == "rename" and "after" in trigger:
+        assert "cannot wait" in site.refused(PRUNE, file=[load, new | advised_keys(refusal)])
+        return
     if choice == "rename":
         site.deploy(file=[load, new | advised_keys(refusal)], options=PRUNE)
     else:

@@ -78,7 +78,7 @@ def test_a_later_time_does_not_pay_the_day_again(site, options):
     assert payments_until(site, 1) == 1
     retimed = [payment("new", cron="0 3 * * *", **MEMORY)]
     printed = site.deploy(file=retimed, options=f"{options} --strict")
-    assert "that period already has its run" in printed
+    assert "so that no period gains a run" in printed
     assert "other arguments" not in printed
     assert payments_until(site, 3, 27) == 2
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.deployments import Site, hourly
 from tests.support.occurrences import at
 
 PLAIN = "--set shop --prune --yes"
@@ -42,35 +42,30 @@ def test_moving_harmless_work_gets_a_note_even_under_strict(site, old, new):
 
 
 @pytest.mark.parametrize("dependant", [{"required": False}, {"idempotent": True, "required": True}])
-def test_a_dependant_that_needs_the_run_makes_the_gap_a_warning(site, dependant):
+def test_a_harmless_upstream_keeps_the_run_that_its_dependant_needs(site, dependant):
     report = hourly("report", after="tick", **dependant)
     begin(site, daily(18, **HARMLESS), report, until=12)
-    assert "a period is left out" in site.refused(STRICT, file=[daily(7, **HARMLESS), report])
-    assert "warnings: demo/tick: a period is left out" in site.deploy(
-        file=[daily(7, **HARMLESS), report], options=PLAIN
-    )
+    assert f"{at(18)} (former time)" in site.deploy(file=[daily(7, **HARMLESS), report], options=STRICT)
 
 
 @pytest.mark.parametrize(
     ("fixed", "options", "paid"),
-    [(listed(6, 31), "", 2), (listed(6, 7, 31), "", 3), (listed(7, 31), "--force", 3)],
-    ids=["leave it out", "add it", "force"],
+    [(listed(7, 31), "", 2), (listed(6, 7, 31), "", 3), (listed(7, 31), "--immediately", 3)],
+    ids=["move it", "add it", "immediately"],
 )
-def test_a_repeat_that_nothing_skips_is_refused_until_it_is_fixed(site, fixed, options, paid):
+def test_a_listed_time_repeats_a_day_only_on_request(site, fixed, options, paid):
     begin(site, listed(6, 30), until=6)
-    assert f"keep {at(6)} and any other past times" in site.refused(PLAIN, file=[listed(7, 31)])
     for _ in range(2):
         site.deploy(file=[fixed], options=f"{PLAIN} {options}")
     assert payments(site, 7, 32) == paid
 
 
-def test_an_idempotent_upstream_is_refused_for_the_payment_that_follows_it(site):
+def test_a_new_zone_of_an_idempotent_upstream_does_not_repeat_the_payment_that_follows_it(site):
     load = {"idempotent": True, "command": {"argv": ["load"]}}
     payout = hourly("payout", "pay", after="tick")
     begin(site, daily(2, **load), payout, until=12)
     moved = daily(21, timezone="America/New_York", **load)
-    message = site.refused(PLAIN, file=[moved, payout])
-    site.deploy(file=[moved | advised_keys(message), payout], options=PLAIN)
+    site.deploy(file=[moved, payout], options=PLAIN)
     assert payments(site, 13, 50) == 2
 
 

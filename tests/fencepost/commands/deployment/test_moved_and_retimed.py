@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.deployments import Site, hourly
 
 OPTIONS = "--set c --prune --yes --strict --namespace c1 --namespace c2"
 
@@ -24,18 +24,10 @@ def payments_until(site, *hours):
     return site.commands.count("pay")
 
 
-def test_a_later_time_is_refused_and_its_advice_pays_each_day_once(site):
+def test_a_later_time_pays_each_day_once(site):
     site.deploy(file=[payment("c2", 1)], options=OPTIONS)
-    message = site.refused(OPTIONS, file=[payment("c2", 5)])
-    assert "again in the same period" in message
-    site.deploy(file=[payment("c2", 5, **advised_keys(message))], options=OPTIONS)
+    site.deploy(file=[payment("c2", 5)], options=OPTIONS)
     assert (payments_until(site, 5), payments_until(site, 25, 29)) == (1, 2)
-
-
-def test_without_strict_it_warns_and_skips_nothing(site):
-    site.deploy(file=[payment("c2", 1)], options=OPTIONS)
-    assert "again in the same period" in site.deploy(file=[payment("c2", 5)], options=OPTIONS.replace("--strict", ""))
-    assert payments_until(site, 5) == 2
 
 
 def test_another_tenant_with_the_same_command_may_change_its_time(site):

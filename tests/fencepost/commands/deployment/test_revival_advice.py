@@ -2,6 +2,7 @@
 
 import pytest
 
+from fencepost.runner.planning.due_schedules import next_fire_time_of
 from tests.support.required import schedule, site_with
 
 HOUR = 60
@@ -44,16 +45,8 @@ async def test_only_the_days_of_a_removal_have_its_caution(removal):
 
 
 @pytest.mark.parametrize("removal", ["prune", "delete"])
-@pytest.mark.parametrize(("hour", "required", "warns"), [(6, True, True), (6, False, False), (10, True, False)])
-async def test_a_revival_names_the_required_day_that_its_new_time_leaves_out(removal, hour, required, warns):
-    site = await removed_at_seven(removal, daily(9, required=required))
-    warnings = await deploy(site, 8 * HOUR, daily(hour, required=required))
-    expected = f"it no longer runs at {site.at(9 * HOUR)}"
-    assert [expected in each for each in warnings] == [True] * warns
-
-
-async def test_a_revival_names_the_day_that_a_required_dependant_loses():
-    receipt = schedule("receipt", after="payout")
-    site = await removed_at_seven("prune", daily(9, required=False), receipt)
-    (warning,) = await deploy(site, 8 * HOUR, daily(6, required=False), receipt)
-    assert warning.startswith("demo/payout: no run is left for")
+@pytest.mark.parametrize(("hour", "next_hour"), [(6, 9), (10, 10)])
+async def test_a_revival_at_another_time_keeps_its_day(removal, hour, next_hour):
+    site = await removed_at_seven(removal, daily(9, required=True))
+    assert not await deploy(site, 8 * HOUR, daily(hour, required=True))
+    assert next_fire_time_of(site.row()).next_ms == site.at_ms(next_hour * HOUR)

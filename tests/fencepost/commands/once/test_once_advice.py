@@ -247,43 +247,6 @@ def test_a_monthly_payment_under_a_daily_once_keeps_its_caution():
     assert [item["may_have_run"] for item in items(shop)] == [True]
 
 
-@pytest.mark.parametrize(("per", "is_suspected"), [("month", False), ("day", True)])
-def test_the_warning_of_an_earlier_day_suspects_a_run_only_if_once_cannot_tell(tmp_path, per, is_suspected):
-    bank = Bank(tmp_path)
-    bank.start_with([payment("0 9 20 * *", per)], "02-10T12:00")
-    printed = bank.deploy(file=[payment("0 9 5 * *", per)], options=PLAIN)
-    assert ("may already be done" in printed) == is_suspected
-    bank.paste(printed)
-    assert (bank.run_until("03-06T12:00"), bank.outstanding()) == (["01-20", "02-05", "03-05"], [])
-
-
-def shifted_into_the_past():
-    shop = OnceShop(cron="0 15 25 * *", **SHIFTED)
-    shop.go_to(APRIL + 23, 12)
-    shop.edit(cron="0 9 25 * *")
-    shop.go_to(APRIL + 23, 13)
-    return shop
-
-
-def test_a_payday_that_an_edit_shifts_into_the_past_has_a_plain_backfill():
-    shop = shifted_into_the_past()
-    shop.go_to(APRIL + 26, 13)
-    (item,) = items(shop)
-    assert (item["may_have_run"], item["action"].get("caution")) == (False, None)
-    assert "may have" not in shop.cli(f"why shop/pay --from {item['at']} --to {item['at']}")
-    shop.cli(item["action"]["command"])
-    assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([24, APRIL + 25], [])
-
-
-def test_that_backfill_runs_nothing_once_the_former_time_has_paid():
-    shop = shifted_into_the_past()
-    (item,) = items(shop)
-    shop.edit(cron="0 15 25 * *")
-    shop.go_to(APRIL + 26, 13)
-    shop.cli(f"backfill shop/pay --from {item['at']} --to {item['at']} --include-skipped")
-    assert (shop.paid_until(MAY + 5), shop.outstanding()) == ([24, APRIL + 25], [])
-
-
 def yearly(name="payout", once_id="annual"):
     return payment("0 9 15 5 *", name=name, once={"id": once_id, "per": "year"}, command={"argv": ["pay", "year"]})
 

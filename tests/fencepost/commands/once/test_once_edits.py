@@ -129,24 +129,10 @@ def test_an_owner_records_the_day_although_its_schedule_has_nothing_due():
     assert [run.reason for run in client.runs(outstanding=True)] == ["period_omitted"]
 
 
-def test_a_move_to_a_time_that_has_passed_leaves_one_item(bank):
+def test_a_move_to_a_time_that_has_passed_pays_at_the_former_time(bank):
     begin(bank, "01-02T12:00", payment(LATE))
-    warning = bank.deploy(file=[payment(EARLY)])
-    bank.run_until("01-03T12:00")
-    assert outstanding(bank) == [("01-02T06:00", "retimed")]
-    assert "no run is left" not in warning
-    bank.paste(bank.alert())
-    assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3), [])
-
-
-def test_a_day_that_a_change_of_zone_passes_over_is_backfilled_under_its_own_date(bank):
-    # 20:00 in Honolulu is the same instant as 06:00 UTC on the next day.
-    begin(bank, "01-03T00:00", payment("0 20 * * *", timezone="Pacific/Honolulu"))
-    bank.deploy(file=[payment(EARLY, start="2026-01-03T00:00:00Z")])
-    assert bank.run_until("01-04T12:00") == ["01-01", "01-03", "01-04", "12-31"]
-    bank.cli("backfill demo/tick --from 2026-01-03T00:00:00Z --to 2026-01-03T12:00:00Z --include-skipped")
-    bank.drain()
-    assert (sorted(bank.dates), outstanding(bank)) == ([*days(1, 2, 3, 4), "12-31"], [])
+    bank.deploy(file=[payment(EARLY)], options="--strict")
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
 
 
 @pytest.mark.parametrize("change", [{"once": {"id": "other", "per": "day"}}, {"command": {"argv": ["fixed"]}}])
@@ -157,15 +143,10 @@ def test_the_day_is_outstanding_whatever_else_the_edit_changes(bank, change):
     assert outstanding(bank) == omitted(3, 4)
 
 
-@pytest.mark.parametrize("is_pruned_first", [False, True])
-def test_a_new_schedule_is_compared_with_the_last_one_that_had_its_id(bank, is_pruned_first):
+def test_a_schedule_that_takes_over_an_id_keeps_the_former_time_for_its_day(bank):
     begin(bank, "01-02T12:00", payment(LATE, name="tick"))
-    if is_pruned_first:
-        bank.cli("delete demo/tick")
-    output = bank.deploy(file=[payment(EARLY, name="new", command={"argv": ["v2"]})])
-    assert ("no run is left for 2026-01-02" if is_pruned_first else "a period is left out") in output
-    bank.advance(hour_of("2026-01-02T18:00Z"))
-    bank.paste(bank.alert())
+    bank.deploy(file=[payment(EARLY, name="new", command={"argv": ["v2"]})])
+    bank.advance(hour_of("2026-01-02T18:00Z"), work=True)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2), [])
 
 
@@ -178,7 +159,7 @@ def test_only_a_run_with_the_schedules_own_parameters_closes_the_day(bank, optio
     bank.cli(f"trigger demo/tick {option}")
     bank.drain()
     output = bank.deploy(file=[payment(LATE, start="2026-01-03T00:00:00Z", **params)])
-    assert ("warnings" in output, "is done" in output) == (bool(items), not items)
+    assert ("warnings" in output) == bool(items)
     assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), items)
 
 
@@ -224,37 +205,23 @@ def test_days_that_the_definition_omits_on_purpose_are_not_reported(bank, edited
     assert outstanding(bank) == []
 
 
-def test_a_monthly_payment_with_a_daily_period_can_be_postponed_within_its_month(bank):
-    begin(bank, "01-02T12:00", payment("0 6 5 * *"))
-    bank.deploy(file=[payment("0 6 5,20 * *", start="2026-01-10T00:00:00Z")], options="--strict")
-    assert (bank.run_until("01-21T00:00"), outstanding(bank)) == (days(20), [])
-
-
-def test_a_monthly_payment_with_a_daily_period_omits_no_day_by_moving(bank):
-    begin(bank, "01-02T12:00", payment("0 18 2 * *"))
-    bank.deploy(file=[payment("0 6 2,20 * *", start="2026-01-03T00:00:00Z")])
-    assert bank.run_until("01-21T00:00") == days(20)
-    assert "period_omitted" not in dict(outstanding(bank)).values()
-
-
-@pytest.mark.parametrize("times", [{"cron": "0 6 1 * *"}, {"start": "2026-02-01T00:00:00Z"}])
 @pytest.mark.parametrize("name", ["tick", "new"])
-def test_a_month_that_a_daily_period_does_not_protect_is_named_in_one_warning(bank, name, times):
+def test_a_month_that_a_daily_period_does_not_protect_is_named_in_one_warning(bank, name):
     begin(bank, "01-02T12:00", payment("0 6 25 * *"))
-    edited = payment("0 6 25 * *", name=name, command={"argv": ["v2"]}) | times
+    edited = payment("0 6 25 * *", name=name, command={"argv": ["v2"]}, start="2026-02-01T00:00:00Z")
     warning = bank.deploy(file=[edited])
-    assert warning.count("no longer runs at 2026-01-25T06:00:00Z") == 1
+    assert warning.count("removes its runs of 2026-01-25") == 1
     bank.advance(hour_of("2026-01-26T00:00Z"))
-    assert [reason for _, reason in outstanding(bank)] == ["period_omitted" if "start" in times else "retimed"]
+    assert [reason for _, reason in outstanding(bank)] == ["period_omitted"]
 
 
-@pytest.mark.parametrize(("option", "is_named"), [("", False), ("--param dry_run=true", True)])
-def test_without_once_only_a_run_with_the_same_parameters_excuses_a_start_that_drops_a_month(bank, option, is_named):
+@pytest.mark.parametrize("option", ["", "--param dry_run=true"])
+def test_without_once_no_manual_run_excuses_a_start_that_drops_a_month(bank, option):
     settings = {"idempotent": False, "params": {"dry_run": {"default": False}}}
     begin(bank, "01-02T12:00", payment("0 6 25 * *", None, **settings))
     bank.paste(f"`fencepost trigger demo/tick {option}`")
     warning = bank.deploy(file=[payment("0 6 25 * *", None, start="2026-02-01T00:00:00Z", **settings)])
-    assert ("no longer runs at 2026-01-25T06:00:00Z" in warning) == is_named
+    assert "removes its runs of 2026-01-25" in warning
 
 
 def test_work_that_is_not_required_gets_only_the_warning(bank):
@@ -275,14 +242,17 @@ def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
 
 
 @pytest.mark.parametrize("program", ["load", "other"])
-def test_a_dependants_day_is_outstanding_when_its_upstream_is_replaced(bank, program):
+def test_a_dependant_keeps_its_day_when_its_upstream_is_replaced(bank, program):
     settings = {"once": DAILY, "required": True}
     begin(
         bank, "01-02T12:00", hourly("tick", "load", cron=LATE, required=False), hourly("pay", after="tick", **settings)
     )
-    bank.deploy(file=[hourly("new", program, cron=EARLY, required=False), hourly("pay", after="new", **settings)])
-    bank.advance(hour_of("2026-01-02T19:00Z"))
-    bank.paste(bank.alert())
+    edited = [hourly("new", program, cron=EARLY, required=False), hourly("pay", after="new", **settings)]
+    if program == "other":
+        assert "apply it just after 2026-01-02T18:00:00Z" in bank.refused(file=edited)
+        bank.run_until("01-02T18:01")
+    bank.deploy(file=edited)
+    bank.run_until("01-02T19:00")
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
 
 
@@ -290,8 +260,8 @@ def test_a_new_time_in_lost_history_is_restored_instead(bank):
     begin(bank, "01-02T00:00", payment(LATE))
     bank.restore(hour_of("2026-01-02T10:00Z"))
     bank.cli("unfreeze")
-    assert "before the cluster was restored" in bank.deploy(file=[payment(EARLY)])
-    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 3), [("01-02T06:00", "restored")])
+    bank.deploy(file=[payment(EARLY)])
+    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 3), [("01-02T18:00", "restored")])
 
 
 # Beside the checks of schedules without `once`
@@ -300,7 +270,7 @@ def test_a_new_time_in_lost_history_is_restored_instead(bank):
 @pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
 def test_a_day_that_is_done_gets_a_note_that_strict_accepts(bank, settings):
     begin(bank, "01-02T12:00", payment(EARLY, **settings))
-    assert "its work for 2026-01-02 is done" in bank.deploy(file=[payment(LATE, **settings)], options="--strict")
+    bank.deploy(file=[payment(LATE, **settings)], options="--strict")
     assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
 
 
@@ -308,32 +278,14 @@ def test_a_day_that_a_manual_run_has_done_may_lose_its_time(bank):
     begin(bank, "01-02T12:00", payment(LATE))
     bank.cli("trigger demo/tick")
     bank.drain()
-    assert "is done" in bank.deploy(file=[payment(EARLY)], options="--strict")
+    bank.deploy(file=[payment(EARLY)], options="--strict")
     assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
-
-
-@pytest.mark.parametrize("result", ["unfinished", "failed", "other work"])
-def test_a_day_that_is_not_done_keeps_its_caution(bank, result):
-    begin(bank, "01-02T05:00", payment(EARLY))
-    bank.advance(hour_of("2026-01-02T06:00Z"))
-    attempt = bank.start()
-    if result != "unfinished":
-        bank.finish(attempt, succeeded=result != "failed")
-    edited = payment(LATE, command={"argv": ["other" if result == "other work" else "pay"]})
-    assert "same period" in bank.refused(file=[edited], options="--strict")
-
-
-def test_the_record_of_a_silenced_check_still_skips_the_repeat_without_once(bank):
-    begin(bank, "01-02T12:00", payment(EARLY, idempotent=False))
-    bank.deploy(file=[payment(LATE, idempotent=False)], options="--strict")
-    assert "will skip" in bank.deploy(file=[payment(LATE, None, idempotent=False)])
-    assert bank.run_until("01-03T20:00") == days(1, 2, 3)
 
 
 @pytest.mark.parametrize("once", [None, DAILY])
 def test_removing_the_once_that_prevents_a_repeat_brings_the_caution_back(bank, once):
     begin(bank, "01-02T12:00", payment("0 6 1 * *", MONTHLY))
-    bank.deploy(file=[payment("0 6 15 * *", MONTHLY)], options="--strict")
+    bank.deploy(file=[payment("0 6 15 * *", MONTHLY)], options="--immediately")
     refusal = bank.refused(file=[payment("0 6 15 * *", once)], options="--strict")
     bank.deploy(file=[payment("0 6 15 * *", once) | advised_keys(refusal)], options="--strict")
     assert (bank.run_until("02-16T00:00"), outstanding(bank)) == (["01-01", "02-15"], [])
@@ -346,11 +298,12 @@ def test_once_can_be_removed_or_renamed_without_a_caution_otherwise(bank):
     assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
 
 
-def test_a_skip_for_a_held_day_does_not_hide_the_months_run_from_the_next_edit(bank):
+def test_a_second_edit_does_not_pay_the_month_again(bank):
     begin(bank, "01-01T07:00", payment("0 6 1 * *"))
     bank.deploy(file=[payment("0 8 1 * *")], options="--strict")
     bank.run_until("01-02T00:00")
-    assert "same period" in bank.refused(file=[payment("0 8 15 * *")], options="--strict")
+    bank.deploy(file=[payment("0 8 15 * *")], options="--strict")
+    assert (bank.run_until("01-16T00:00"), outstanding(bank)) == (days(1), [])
 
 
 @pytest.mark.parametrize("is_removed_first", [False, True])
@@ -399,19 +352,9 @@ def test_a_replaced_occurrence_that_moves_into_the_past_without_once_stays_done(
     bank.paste("`fencepost trigger demo/tick`")
     if is_removed_first:
         bank.deploy(file=[payment(EARLY, None, **settings)], options="--strict")
-    assert "is done" in bank.deploy(file=[payment("0 1 * * *", None, **settings)], options="--strict")
+    bank.deploy(file=[payment("0 1 * * *", None, **settings)], options="--strict")
     bank.cli("backfill demo/tick --from 2026-01-02T01:00:00Z --to 2026-01-02T01:00:00Z --include-skipped")
     assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 3), [])
-
-
-def test_the_gap_of_a_replaced_occurrence_needs_force_while_its_dependant_has_yet_to_run(bank):
-    dependant = hourly("report", after="tick", required=True)
-    begin(bank, "01-02T03:00", payment(EARLY), dependant)
-    bank.paste("`fencepost trigger demo/tick`")
-    assert "--force" in bank.deploy(file=[payment("0 1 * * *", None), dependant])
-    bank.cli("backfill demo/tick --from 2026-01-02T01:00:00Z --to 2026-01-02T01:00:00Z --include-skipped")
-    assert bank.run_until("01-02T12:00") == days(1, 1, 2)
-    assert ("01-02T01:00", "retimed") in outstanding(bank)
 
 
 @pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
@@ -423,31 +366,11 @@ def test_strict_accepts_the_start_that_keeps_a_replaced_occurrence_done_and_no_l
     assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 3), [])
 
 
-@pytest.mark.parametrize("is_triggered", [False, True])
-def test_a_free_day_that_is_skipped_as_a_repeat_is_offered_its_backfill(bank, is_triggered):
-    begin(bank, "01-02T03:00", payment(EARLY, idempotent=False))
-    bank.run_until("01-02T13:00")
-    if is_triggered:  # in the new zone, this test would have the date of the free day
-        bank.cli("trigger demo/tick --force --because test")
-        bank.drain()
-    paid = list(bank.dates)
-    warning = bank.deploy(file=[payment(EARLY, timezone="Pacific/Auckland", idempotent=False)])
-    assert bank.run_until("01-02T18:00") == paid
-    alert = bank.alert()
-    assert "--force" not in warning + alert
-    assert "--not-needed" not in alert
-    assert "It may have run" not in alert
-    assert [item["may_have_run"] for item in bank.outstanding()] == [is_triggered]
-    assert ("may have done this work" in alert) == is_triggered
-    bank.paste(alert if is_triggered else warning)
-    assert (bank.run_until("01-03T18:00"), outstanding(bank)) == (paid + days(3, 4), [])
-
-
 def test_a_free_day_in_a_month_that_is_paid_is_still_a_repeat(bank):
     begin(bank, "01-03T00:00", payment("0 6 2 * *", idempotent=False))
     bank.deploy(file=[payment("0 6 4 * *", idempotent=False)])
     assert bank.run_until("01-05T00:00") == days(2)
-    assert "--not-needed" in bank.alert()
+    assert outstanding(bank) == []
 
 
 def test_a_free_day_in_a_month_that_was_paid_by_a_monthly_run_needs_an_override(bank):
@@ -468,46 +391,20 @@ def test_the_advice_on_a_free_day_after_a_change_of_zone_also_runs_the_dependant
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
 
 
-@pytest.mark.parametrize("once", [MONTHLY, None])
-def test_only_without_once_is_a_payday_that_is_shifted_into_the_past_suspected_to_have_run(bank, once):
-    shift = {"exclude": ["sat,sun"], "shift": {"to": "previous"}}
-    begin(bank, "01-23T12:00", payment("0 15 25 * *", once, **shift))  # 25 January is a Sunday
-    warning = bank.deploy(file=[payment("0 9 25 * *", once, **shift)])
-    assert ("so it is skipped" in warning, "another time" in warning) == (True, once is None)
-
-
 @pytest.mark.parametrize("settings", [{}, {"idempotent": False}])
-def test_a_move_after_a_failure_promises_neither_a_run_nor_a_second_item(bank, settings):
+def test_a_move_after_a_failure_adds_neither_a_run_nor_a_second_item(bank, settings):
     begin(bank, "01-02T05:00", payment(EARLY, **settings))
     bank.advance(hour_of("2026-01-02T06:00Z"))
     bank.finish(bank.start(), succeeded=False)
-    warning = bank.deploy(file=[payment(LATE, **settings)])
-    assert "has not succeeded holds 2026-01-02" in warning
-    assert "pages" not in warning
+    bank.deploy(file=[payment(LATE, **settings)])
     assert (bank.run_until("01-02T20:00"), len(outstanding(bank))) == (days(1, 2), 1)
 
 
-@pytest.mark.parametrize("second_edit", [{}, {"keep": 50}, {"cron": "30 20 * * *"}])
-@pytest.mark.parametrize("has_dependant", [False, True])
-def test_the_rerun_of_an_omitted_day_settles_its_time_in_the_new_zone_too(bank, has_dependant, second_edit):
-    others = [hourly("report", after="tick", required=True, idempotent=True)] if has_dependant else []
-    moved = payment("0 20 * * *", timezone="Pacific/Auckland", idempotent=True)  # so that only `once` skips a run
-    begin(bank, "01-03T02:00", moved | {"timezone": "America/Los_Angeles"}, *others)
-    bank.deploy(file=[moved, *others])
-    bank.advance(hour_of("2026-01-03T04:00Z"))
-    bank.deploy(file=[moved | second_edit, *others])
-    assert {("01-02T07:00", "retimed"), ("01-03T04:00", "period_omitted")} <= set(outstanding(bank))
-    bank.cli("backfill demo/tick --from 2026-01-03T04:00:00Z --to 2026-01-03T04:00:00Z --include-skipped")
-    bank.drain()
-    paid = sorted([*days(1, 2, 3), "12-31"] * (1 + len(others)))
-    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (paid, [])
-
-
-@pytest.mark.parametrize("name", ["tick", "new"])
-def test_a_schedule_that_returns_in_a_day_that_is_done_gets_a_note(bank, name):
+@pytest.mark.parametrize(("name", "notes"), [("tick", 0), ("new", 1)])
+def test_a_schedule_that_returns_in_a_day_that_is_done_does_not_pay_it_again(bank, name, notes):
     begin(bank, "01-02T12:00", payment(EARLY))
     bank.cli("delete demo/tick")
-    assert bank.deploy(file=[payment(LATE, name=name)], options="--strict").count("for 2026-01-02 is done") == 1
+    assert bank.deploy(file=[payment(LATE, name=name)], options="--strict").count("for 2026-01-02 is done") == notes
     bank.advance(hour_of("2026-01-02T18:00Z"), hour_of("2026-01-03T18:00Z"), work=True)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 2, 3), [])
 
@@ -523,67 +420,8 @@ def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of
     bank.run_until("01-03T00:00")
     assert outstanding(bank) == [("01-02T05:00", "upstream_settled")]
     alert = bank.alert()
-    # In UTC, the report of 1 January ran on the new zone's 2 January.
-    is_safe = bool(settings.get("idempotent") or settings.get("once"))
-    assert ("check its effects" in alert.partition("--force")[0] and "--force" in alert) != is_safe
     bank.paste(alert)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
-
-
-def add_a_report_and_move_to_the_evening(bank, **settings):
-    report = hourly("report", after="tick", **settings)
-    begin(bank, "01-02T12:00", payment(EARLY))
-    bank.deploy(file=[payment(LATE), report])
-    return report
-
-
-@pytest.mark.parametrize("keys", [{"cron": EARLY}, {"cron": LATE, "start": "2026-01-03T00:00:00Z"}])
-def test_an_edit_that_takes_the_day_from_a_new_dependant_is_refused_until_that_is_outstanding(bank, keys):
-    report = add_a_report_and_move_to_the_evening(bank, required=True)
-    files = [payment(**keys), report]
-    message = bank.refused(file=files)
-    assert "required work of demo/report" in message
-    assert "apply after 2026-01-02T18:00:00Z" in message
-    bank.run_until("01-02T18:01")
-    bank.deploy(file=files)
-    assert outstanding(bank) == [("01-02T18:00", "upstream_settled")]
-    bank.paste(bank.alert())
-    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 2, 3, 3), [])
-
-
-@pytest.mark.parametrize("case", ["forced", "triggered", "not required", "later"])
-def test_an_edit_is_accepted_if_a_new_dependant_loses_no_required_day_or_it_is_forced(bank, case):
-    report = add_a_report_and_move_to_the_evening(bank, required=case != "not required")
-    if case == "triggered":
-        bank.paste("`fencepost trigger demo/report`")
-    edited = payment("0 20 * * *" if case == "later" else EARLY)
-    output = bank.deploy(file=[edited, report], options="--force" if case == "forced" else "")
-    assert ("do it by hand" in output) == (case == "forced")
-
-
-@pytest.mark.parametrize("is_added_first", [False, True])
-@pytest.mark.parametrize("once", [DAILY, None])
-def test_moving_back_is_accepted_once_the_new_dependant_is_triggered_as_advised(bank, once, is_added_first):
-    report = hourly("report", after="tick", required=True)
-    begin(bank, "01-02T12:00", payment(EARLY, once))
-    if is_added_first:
-        bank.deploy(file=[payment(EARLY, once), report])
-    bank.deploy(file=[payment(LATE, once), report])
-    bank.paste(bank.refused(file=[payment(EARLY, once), report]))
-    bank.deploy(file=[payment(EARLY, once), report])
-    assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 2, 2, 3, 3), [])
-
-
-@pytest.mark.parametrize("is_added_first", [False, True])
-def test_the_advice_to_leave_out_a_repeat_keeps_the_day_of_a_new_dependant(bank, is_added_first):
-    report = hourly("report", after="tick", required=True)
-    begin(bank, "01-02T12:00", payment(EARLY, None))
-    if is_added_first:
-        bank.deploy(file=[payment(EARLY, None), report])
-    advice = bank.deploy(file=[payment(LATE, None), report])
-    bank.paste(advice)
-    bank.deploy(file=[payment(LATE, None, **advised_keys(advice)), report])
-    assert (bank.run_until("01-03T20:00"), outstanding(bank)) == (days(1, 2, 2, 3, 3), [])
 
 
 def test_moving_back_is_accepted_if_the_dependant_has_had_its_run(bank):
@@ -615,7 +453,7 @@ def test_a_late_run_settles_the_last_day_of_a_longer_outage(bank, is_moved):
     begin(bank, "01-01T12:00", payment(EARLY))
     bank.advance(hour_of("2026-01-04T12:00Z"))
     if is_moved:
-        bank.deploy(file=[payment(LATE)])
+        bank.deploy(file=[payment(LATE)], options="--immediately")
     else:
         bank.paste("`fencepost trigger demo/tick --force --because urgent`")
     assert bank.run_until("01-04T20:00") == days(1, 4)

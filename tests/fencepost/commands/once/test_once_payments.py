@@ -118,18 +118,14 @@ def test_an_edit_that_makes_a_paid_period_due_again_needs_nobody(bank, old, time
 @pytest.mark.parametrize(
     ("old", "time", "new", "until", "paid"),
     [
-        (payment("0 9 28 * *", "month"), "01-27T12", payment("0 9 1 * *", "month"), "02-01T12", ["01-01", "02-01"]),
-        (payment("0 23 * * *"), "01-03T12", payment("0 0 * * *", timezone=BERLIN), "01-04T23", days(1, 5)),
+        (payment("0 9 28 * *", "month"), "01-27T12", payment("0 9 1 * *", "month"), "02-01T12", ["01-28", "02-01"]),
         (daily_from("01-01T17:00"), "01-03T12", daily_from("01-01T09:00"), "01-05T12", days(1, 5)),
     ],
     ids=["day of the month", "time zone", "origin"],
 )
-def test_a_period_that_an_edit_leaves_out_is_outstanding_until_it_is_paid(bank, old, time, new, until, paid):
+def test_an_earlier_time_leaves_out_no_period(bank, old, time, new, until, paid):
     bank.start_with([old], f"{time}:00")
-    bank.refused(file=[new], options=STRICT)
-    bank.deploy(file=[new], options=PLAIN)
-    assert len(bank.run_until(f"{until}:00")) == len(paid) - 1
-    bank.run_outstanding()
+    bank.deploy(file=[new], options=STRICT)
     assert (bank.run_until(f"{until}:30"), bank.outstanding()) == (paid, [])
 
 
@@ -204,9 +200,9 @@ def test_a_split_that_copies_the_id_is_refused(bank):
     assert bank.run_until("01-01T23:00") == ["all 01-01"]
 
 
-def test_a_merge_between_the_times_of_its_parts_leaves_the_day_to_a_person(bank):
+def test_an_immediate_merge_between_the_times_of_its_parts_leaves_the_day_to_a_person(bank):
     bank.start_with([regional("eu", 9, "payout", "payout"), regional("us", 17, "payout-us", "us")], "01-01T12:00")
-    bank.deploy(file=[regional("all", 17, "payout", "payout")], options=PLAIN)
+    bank.deploy(file=[regional("all", 17, "payout", "payout")], options=f"{PLAIN} --immediately")
     assert bank.run_until("01-02T23:00") == ["all 01-02", "eu 01-01"]
     assert [item["at"] for item in bank.outstanding()] == ["2026-01-01T17:00:00Z"]
 

@@ -65,9 +65,9 @@ def test_a_forced_backfill_omits_resolved_work():
 def test_a_forced_range_lifts_a_possible_hold_and_leaves_the_paid_days():
     shop = OnceShop(shadow=True, required=False)
     shop.go_to(1, 10)
-    shop.edit(shadow=False, cron="0 11 * * *")
+    shop.edit(shadow=False, cron="0 11 * * *", immediately=True)
     shop.go_to(2, 12)
-    shop.edit(cron="0 8 * * *")
+    shop.edit(cron="0 8 * * *", immediately=True)
     printed = shop.cli(OUTSTANDING)
     assert "or under another scheduler: check its effects" in printed.partition("--force")[0]
     assert "no run was created" in shop.cli(
@@ -156,7 +156,7 @@ def test_a_dependant_that_a_pause_left_out_gets_only_one_backfill():
     shop.cli("disable shop/report")
     shop.go_to(0, 10)
     shop.cli("enable shop/report")
-    shop.edit(cron="0 11 * * *")
+    shop.edit(cron="0 11 * * *", immediately=True)
     shop.go_to(0, 12)
     assert shop.outstanding() == [("report", "disabled")]
     shop.cli(f"backfill shop/report --from {shop.at(0, 0)} --to {shop.at(0, 12)} --include-skipped")
@@ -208,7 +208,7 @@ def test_the_forced_backfills_of_two_skips_in_one_period_pay_it_once():
     shop.client.put_schedule("shop/pay", task="pay", cron="0 9 * * *", **UNDECLARED)
     shop.cli("trigger shop/pay --param dry_run=true --period 2021-03-01")
     shop.go_to(0, 12)
-    shop.client.put_schedule("shop/pay", task="pay", cron="0 18 * * *", **UNDECLARED)
+    shop.client.put_schedule("shop/pay", task="pay", cron="0 18 * * *", immediately=True, **UNDECLARED)
     shop.go_to(0, 19)
     first, second = (each for each in shop.cli(OUTSTANDING).split("`") if each.startswith("fencepost backfill"))
     shop.cli(first)
@@ -416,7 +416,7 @@ def test_a_late_trigger_of_a_new_schedule_counts_toward_max_runs_and_leaves_its_
 def test_a_skip_explains_why_a_holder_with_the_same_arguments_does_not_settle_it():
     shop = OnceShop(once=None)
     shop.go_to(0, 12)
-    shop.edit(once={"id": "pay", "per": "day"}, cron="0 18 * * *")
+    shop.edit(once={"id": "pay", "per": "day"}, cron="0 18 * * *", immediately=True)
     assert shop.paid_until(0) == [0]
     assert "which has succeeded, but predates this `once`." in shop.cli(OUTSTANDING)
     assert "predates" not in after_test_run().cli(OUTSTANDING)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.fencepost.commands.deployment.test_retimed_chains import ON_BUSINESS_DAYS, Office, entry, payslips
+from tests.fencepost.commands.deployment.test_retimed_chains import ON_BUSINESS_DAYS, Office, payslips
 
 EITHER = pytest.mark.parametrize("once", [{}, {"once": {"id": "payroll", "per": "month"}}], ids=["plain", "once"])
 OMITTED = [("payroll", "period_omitted")]
@@ -74,15 +74,10 @@ def test_a_shift_that_comes_too_late_during_a_pause_follows_the_rule_for_pauses(
 
 
 @EITHER
-def test_a_shift_that_comes_too_late_with_a_new_day_makes_the_former_day_outstanding(office, once):
+def test_a_shift_that_comes_too_late_with_a_new_day_keeps_the_former_day(office, once):
     office.deploy(payroll(28, **once))
     live_until_friday_noon(office)
-    printed = office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
-    assert "no run is left for 2027-04-01 to 2027-04-30" in printed
-    assert "by hand" not in printed
-    office.live_until(4, 29)
-    assert office.outstanding() == OMITTED
-    run_first_item(office)
+    assert "2027-04-28T09:00:00Z (former time)" in office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS))
     office.live_until(5, 31)
     assert (office.done["pay"], office.outstanding()) == ([4, 5], [])
 
@@ -125,7 +120,7 @@ def test_a_month_that_the_edit_omits_on_purpose_is_excused(office, once, keys):
 def test_each_month_before_a_later_start_is_paid_or_outstanding(office, once, command):
     office.deploy(payroll(20, **once))
     office.live_until(4, 10)
-    assert "no run is left for 2027-04-01 to 2027-06-30" in office.deploy(payroll(20, start="2027-07-01", **once))
+    assert "removes its runs of 2027-04-20 to 2027-06-20" in office.deploy(payroll(20, start="2027-07-01", **once))
     office.live_until(7, 31)
     assert (office.done["pay"], office.outstanding()) == ([7], OMITTED * 3)
     run_first_item(office)
@@ -162,11 +157,13 @@ def test_no_plain_rerun_repeats_an_omitted_month_that_was_triggered_before_its_f
 
 
 @EITHER
-def test_a_later_day_withdraws_the_month_for_which_a_shift_came_too_late(office, once):
+def test_a_later_day_keeps_the_item_of_a_month_for_which_a_shift_came_too_late(office, once):
     office.deploy(payroll(25, **once), payslips("payroll"))
     live_until_friday_noon(office)
     office.deploy(payroll(25, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
-    assert "no longer outstanding" in office.deploy(payroll(28, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    office.deploy(payroll(28, **once, **ON_BUSINESS_DAYS), payslips("payroll"))
+    office.live_until(4, 30)
+    run_first_item(office)
     office.live_until(5, 31)
     assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
 
@@ -188,41 +185,16 @@ def test_a_further_edit_reviews_each_month_that_is_still_to_come(office, once, k
 
 
 @EITHER
-def test_an_omitted_month_is_withdrawn_when_it_gets_an_occurrence_again(office, once):
+def test_a_later_day_keeps_the_item_of_an_omitted_month(office, once):
     office.deploy(payroll(20, **once), payslips("payroll"))
     office.deploy(payroll(20, start="2027-05-01", **once), payslips("payroll"))
     office.live_until(4, 22)
     assert office.outstanding() == [*OMITTED, ("payslips", "not_succeeded")]
-    assert "no longer outstanding" in office.deploy(payroll(28, **once), payslips("payroll"))
-    assert office.outstanding() == []
-    office.live_until(5, 31)
-    assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
-
-
-def follow_the_report(office, once):
-    report = entry("report", "report", cron="0 9 5 * *")
-    office.deploy(report, payroll(20, **once))
-    office.live_until(4, 10)
-    dependant = {key: value for key, value in payroll(20, after="report", **once).items() if key != "cron"}
-    return report, office.deploy(report, dependant)
-
-
-@EITHER
-def test_a_payment_that_begins_to_follow_a_job_that_has_run_is_outstanding(office, once):
-    _, printed = follow_the_report(office, once)
-    assert "a period is left out" in printed
-    assert office.outstanding() == [("payroll", "retimed")]
+    office.deploy(payroll(28, **once), payslips("payroll"))
+    office.live_until(4, 30)
     run_first_item(office)
     office.live_until(5, 31)
     assert (office.done, office.outstanding()) == ({"pay": [4, 5], "report": [4, 5]}, [])
-
-
-@EITHER
-def test_rolling_that_back_withdraws_the_item(office, once):
-    report, _ = follow_the_report(office, once)
-    office.deploy(report, payroll(20, **once))
-    office.live_until(4, 30)
-    assert (office.done["pay"], office.outstanding()) == ([4], [])
 
 
 def test_the_dependant_of_a_month_that_was_paid_by_hand_does_not_claim_that_a_run_paid_it(office):
@@ -252,41 +224,15 @@ PAID_ONCE = ({"pay": [4], "report": [4]}, [])
 
 
 @EITHER_DEPENDANT
-@pytest.mark.parametrize("edits", ["25s 28s 24s", "10 12"])
-@pytest.mark.parametrize("chosen", [(0,), (1,), (0, 1), (1, 0)], ids=str)
-def test_either_or_both_of_two_items_pay_their_month_once_and_leave_nothing(office, edits, chosen, dependant):
-    edit_on_friday(office, edits, **dependant)
-    office.live_until(4, 30)
-    commands = re.findall(r"fencepost ((?:rerun|backfill) .*) --as-of", office.cli("runs --outstanding"))
-    for index in chosen:
-        office.cli(commands[index])
-    office.live_until(5, 2)
-    assert (office.done, office.outstanding()) == PAID_ONCE
-
-
-@EITHER_DEPENDANT
 @pytest.mark.parametrize("is_run_first", [False, True])
 def test_an_item_of_a_late_shift_and_a_later_day_pay_their_month_once_and_leave_nothing(
     office, is_run_first, dependant
 ):
     edit_on_friday(office, "25s 25 10 28", **dependant)
-    office.live_until(4, 26)
-    if is_run_first:
-        run_first_item(office)
+    office.live_until(4, 26 if is_run_first else 30)
+    run_first_item(office)
     office.live_until(5, 2)
     assert (office.done, office.outstanding()) == PAID_ONCE
-
-
-def test_other_work_stays_outstanding_after_the_item_of_a_late_shift_has_taken_its_month(office):
-    edit_on_friday(office, "25s 25 10 28")
-    office.live_until(4, 26)
-    run_first_item(office)
-    office.live_until(4, 27)
-    bonus = payroll(28, once={"id": "payroll", "per": "month"}, call={"task": "pay", "args": {"bonus": 1}})
-    office.deploy(bonus, payslips("payroll"))
-    office.live_until(5, 2)
-    assert office.done["pay"] == [4]
-    assert ("payroll", "period_held") in office.outstanding()
 
 
 @pytest.mark.parametrize(

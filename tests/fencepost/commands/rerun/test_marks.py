@@ -336,9 +336,8 @@ async def test_each_command_of_a_list_runs_once_in_any_order():
         await assert_refused(site, command, "another attempt")
 
 
-@pytest.mark.parametrize("is_revival", [False, True])
-async def test_the_backfill_that_an_apply_prints_is_not_outdated_by_that_apply(is_revival):
-    early, late = (schedule(cron=f"0 {hour} * * *") for hour in (6, 18))
+async def test_the_backfill_that_an_apply_prints_is_not_outdated_by_that_apply():
+    early = schedule(cron="0 6 * * *")
     site = Site()
 
     async def deploy(definition, **query):
@@ -346,10 +345,9 @@ async def test_the_backfill_that_an_apply_prints_is_not_outdated_by_that_apply(i
             "/v1/apply", {"schedules": [definition]}, prune="true", source="file", set="shop", **query
         )
 
-    await deploy(early if is_revival else late)
-    site.succeed(site.due(60 * (6 if is_revival else 18)))
-    if is_revival:
-        await deploy(schedule("other"))
+    await deploy(early)
+    site.succeed(site.due(60 * 6))
+    await deploy(schedule("other"))
     site.clock.now_ms = site.at_ms(36 * 60)
     preview = " ".join((await deploy(early, dry_run="true"))["warnings"])
     assert re.findall(COMMAND, preview) == []

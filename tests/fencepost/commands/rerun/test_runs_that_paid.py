@@ -148,8 +148,8 @@ async def test_a_failed_manual_run_does_not_hide_a_retiming():
     site = await site_with(daily())
     site.fail(site.due(DUE))
     await Bank(site).run_manually("fails")
-    await site.apply(daily(hour=9) | {"idempotent": True})  # so that the new time runs
-    site.succeed(site.due(9 * 60))
+    await site.apply(daily(hour=9) | {"idempotent": True})
+    site.succeed(site.due(33 * 60))
     (item,) = await site.items()
     assert {"other_run", "retimed", "attempt_failed"} <= {each["code"] for each in item["reasons"]}
 

@@ -253,14 +253,6 @@ async def test_the_command_in_a_triggers_warning_settles_only_one_of_several_mis
     assert [(each["at"], each["count"]) for each in await site.items()] == [(site.at(six(0)), 2)]
 
 
-async def test_a_trigger_prints_no_resolution_for_missed_days_that_cannot_be_told_apart():
-    site, bank = await bank_with()
-    site.skip(six(0), six(2), every=DAY)
-    await site.apply(daily(hour=9))
-    printed = (await bank.trigger()).out
-    assert ("outstanding work (3 in all)" in printed, "fencepost resolve" in printed) == (True, False)
-
-
 @pytest.mark.parametrize("is_triggered", [False, True])
 @pytest.mark.parametrize("is_missed", [False, True])
 async def test_the_command_of_a_page_warns_of_a_manual_run_since_the_page(is_missed, is_triggered):
@@ -403,7 +395,7 @@ async def test_a_missed_day_whose_schedule_is_moved_later():
     site, bank = await bank_with()
     site.skip(six(0), six(0))
     site.clock.now_ms += 60_000
-    await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, strict="true")
+    await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, immediately="true")
     site.succeed(bank.pay(site.due(9 * 60)))
     found = await advice(site)
     assert (found.caution.startswith("A scheduled run succeeded at"), found.may_have_run) == (True, True)
@@ -460,15 +452,12 @@ async def test_no_backfill_is_printed_for_days_that_are_excluded_since(excluded)
     assert not re.search(COMMAND, (await site.cli("why demo/payout --from 3d")).out)
 
 
-async def test_a_retiming_warns_of_the_inner_days_and_their_advice_runs_what_it_says():
+async def test_missed_days_keep_their_backfill_after_a_change_of_time():
     site, bank = await bank_with()
     site.skip(six(0), six(3), every=DAY)
     site.clock.now_ms += 60_000
-    reply = await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, strict="true")
-    assert any("backfill or resolve them before you apply this" in each for each in reply["warnings"])
-    assert "runs only those" in (await site.cli("status")).out
-    assert await bank.paste((await advice(site)).command) == {0: 1, 3: 1}
-    assert (await advice(site)).command is None
+    await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, strict="true")
+    assert await bank.paste((await advice(site)).command) == dict.fromkeys(range(4), 1)
 
 
 @pytest.mark.parametrize("option", ["", " --dry-run"])

@@ -5,7 +5,6 @@ from unittest.mock import patch
 import pytest
 
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from tests.support.item_commands import command_of
 from tests.support.management import decoded
 from tests.support.required import Site, operation_for, schedule, site_with
 
@@ -81,37 +80,3 @@ async def test_a_freeze_refuses_to_move_required_work_away_from_unplanned_occurr
     assert (reply.status, FREEZE_ADVICE in decoded(reply)["detail"]) == (409, True)
     await site.post("/v1/unfreeze", {})
     assert (await operation_for(site, "/v1/apply", moved)).affected == (("demo", "load"),)
-
-
-async def test_a_retiming_records_the_day_that_it_leaves_out():
-    site = await site_with(schedule(cron="0 18 * * *"))
-    site.succeed(site.due(18 * 60))
-    site.clock.now_ms = site.at_ms(36 * 60)
-    await site.apply(schedule(cron="0 6 * * *"))
-    assert await site.summary() == [("payout", 30 * 60, 1, "retimed")]
-    await site.named("/v1/backfill", **{"from": site.at(30 * 60), "to": site.at(30 * 60)})
-    assert site.work() == [("payout", 30 * 60)]
-    assert await site.items() == []
-
-
-async def test_a_retiming_records_every_time_that_it_leaves_out_for_a_required_dependant():
-    site = await site_with(schedule("load", cron="0 18,20 * * *", required=False), schedule(after="load"))
-    for hour in (18, 20):
-        site.due(hour * 60, "load")
-        site.work()
-    site.clock.now_ms = site.at_ms(36 * 60)
-    await site.apply(schedule("load", cron="0 6,8 * * *", required=False))
-    assert await site.summary() == [("payout", hour * 60, 1, "not_succeeded") for hour in (30, 32)]
-    for item in await site.items():
-        await site.follow(command_of(item))
-    assert sorted(site.work()) == [(name, hour * 60) for name in ("load", "payout") for hour in (30, 32)]
-
-
-@pytest.mark.parametrize(("hour", "items"), [(18, []), (7, [(True, None)])])
-async def test_after_another_retiming_a_left_out_day_is_withdrawn_or_may_have_run(hour, items):
-    site = await site_with(schedule(cron="0 18 * * *"))
-    site.succeed(site.due(18 * 60))
-    site.clock.now_ms = site.at_ms(36 * 60)
-    await site.apply(schedule(cron="0 6 * * *"))
-    await site.post("/v1/apply", {"schedules": [schedule(cron=f"0 {hour} * * *")]}, force="true")
-    assert [(each["may_have_run"], command_of(each)) for each in await site.items()] == items

@@ -22,17 +22,14 @@ async def ran_early(keys, dependants):
 
 
 @pytest.mark.parametrize(
-    ("keys", "dependants", "is_refused"),
-    [({}, [], True), (HARMLESS, [RECEIPT], True), (HARMLESS, [], False), (ONCE, [], False)],
+    ("keys", "dependants"),
+    [({}, []), (HARMLESS, [RECEIPT]), (HARMLESS, []), (ONCE, [])],
     ids=["undeclared", "dependant", "idempotent", "once"],
 )
-async def test_new_times_are_refused_if_nothing_else_prevents_a_harmful_repeat(keys, dependants, is_refused):
+async def test_new_times_begin_after_the_periods_that_ran_early(keys, dependants):
     site, _ = await ran_early(keys, dependants)
     reply = await site.send("/v1/apply", {"schedules": [schedule(cron="0 7 * * *", **keys), *dependants]})
-    assert (reply.status, b"a wrong clock may have run it early" in reply.body) == (
-        409 if is_refused else 200,
-        is_refused,
-    )
+    assert (reply.status, b"so that no period gains a run" in reply.body) == (200, True)
 
 
 async def test_an_edit_that_keeps_the_times_is_accepted_and_so_are_new_times_after_that_day():

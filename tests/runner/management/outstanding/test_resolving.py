@@ -119,10 +119,9 @@ async def test_a_skip_range_of_any_size_is_resolved_at_once(site):
     assert spans((await resolve_range(site, 1, 2, "not_needed"))["changed"]) == [(1, 2, 3_601, "missed_window")]
 
 
-@pytest.mark.parametrize("change", ["retime", "delete"])
-async def test_a_range_that_the_calendar_no_longer_yields_is_resolved_only_whole(site, change):
+async def test_a_range_that_the_calendar_no_longer_yields_is_resolved_only_whole(site):
     await skipped_until(site, 4)
-    await (site.apply(HOURLY | {"cron": "30 * * * *"}) if change == "retime" else site.post("delete"))
+    await site.post("delete")
     assert spans((await resolve_range(site, 3, 3))["left"]) == [(2, 4, 3, "indivisible")]
     assert spans((await resolve_range(site, 2, 4))["changed"]) == [(2, 4, 3, "overlap")]
 
@@ -262,16 +261,6 @@ async def test_retention_counts_from_the_resolution_so_a_forced_backfill_passes_
     assert omitted_hours(await site.backfill(1, 1, force=True)) == {1: "resolved_done"}
     site.prune(24 * 63)
     assert omitted_hours(await site.backfill(1, 1)) == {1: "pruned"}
-
-
-@pytest.mark.parametrize(("decision", "warns"), [("done", True), ("not_needed", False)])
-async def test_a_retiming_warns_before_it_repeats_a_period_that_is_done(site, decision, warns):
-    daily = HOURLY | {"cron": "0 6 * * *", "idempotent": True, "catch_up": {"policy": "none"}}
-    await site.apply(daily)
-    site.advance(8)
-    await resolve_range(site, 6, 6, decision)
-    reply = await site.apply(daily | {"cron": "0 18 * * *"})
-    assert any("will run again in the same period" in each for each in reply.get("definition_notes", ())) == warns
 
 
 async def test_why_and_show_name_who_decided_and_hide_the_reason_from_viewers(site):

@@ -110,6 +110,7 @@ def test_edits_that_arrive_together_are_each_replanned():
             assert one.runs() == []
             await one.apply(replace(payday, exclude=()), key="k4")
             await asyncio.sleep(1)
-            assert [run.scheduled_for_ms for run in one.runs()] == [NOON_MS + 60_000]
+            # These edits have no review, and so no cutover.
+            assert [run.scheduled_for_ms for run in one.runs()] == [NOON_MS + 60_000, NOON_MS + 180_000]
 
     simulate(scenario)

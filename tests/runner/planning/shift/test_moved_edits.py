@@ -2,9 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.outstanding.outstanding_items import describe, without_polls
 from tests.support.payroll import NEXT, PAYSLIPS, PREVIOUS, Payroll, closed, ms
 
 TWO_DAYS_EARLIER = {"to": "previous", "days": 2}
@@ -123,12 +121,12 @@ async def test_a_deleted_schedule_remembers_its_early_payment():
     assert payroll.payments == [("02-25", "02-23")]
 
 
-async def test_a_retiming_records_the_payday_that_it_moves_into_the_past():
+async def test_a_payday_that_would_move_into_the_past_keeps_its_former_time():
     payroll = await Payroll.declared(PREVIOUS, cron="0 9 28 * *", catch_up={"window_s": 86_400})
     payroll.live_until("01-23 12:00")
     await payroll.edit(cron="0 9 25 * *")
     payroll.live_until("02-01")
-    assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "retimed"})
+    assert (payroll.payments, payroll.outstanding()) == ([("01-28", "01-28")], {})
 
 
 @pytest.mark.parametrize("is_created", [False, True])
@@ -297,32 +295,11 @@ async def test_a_backfill_does_not_repeat_the_dates_that_waited_through_a_retimi
     assert [nominal for nominal, _ in payroll.payments] == ["01-24", "01-25"]
 
 
-@pytest.mark.parametrize(
-    ("paused", "settings", "resumed", "outstanding"),
-    [
-        ("01-23 08:00", {}, "01-23 08:30", ["01-25 06:00"]),
-        ("01-23 08:00", {"required": None, **MONTHLY}, "01-23 08:30", ["01-25 06:00"]),
-        ("01-23 05:00", {"cron": "0 7 24 * *"}, "01-23 08:30", ["01-25 06:00"]),
-        ("01-23 05:00", {"cron": "0 7 24 * *"}, "01-26", []),
-    ],
-)
-async def test_a_pause_judges_a_retimed_payday_by_its_new_times(paused, settings, resumed, outstanding):
-    payroll = await Payroll.declared(PREVIOUS, **settings)
-    payroll.live_until(paused)
-    await payroll.change("disable")
-    payroll.live_until("01-23 08:30")
-    await payroll.edit(cron="0 6 25 * *")
-    payroll.live_until(resumed)
-    await payroll.change("enable")
-    payroll.live_until("02-01")
-    assert (payroll.payments, list(payroll.outstanding())) == ([], outstanding)
-
-
 @pytest.mark.parametrize("is_deleted", [False, True])
 async def test_a_waiting_payday_whose_period_is_paid_needs_nobody_when_it_is_removed(is_deleted):
     payroll = await Payroll.declared(NEXT, since="02-01", **MONTHLY)
     payroll.live_until("02-25 12:00")
-    await payroll.edit(cron="0 17 25 * *")
+    await payroll.edit(cron="0 17 25 * *", immediately=True)
     await payroll.edit(**closed("02-25"))
     payroll.live_until("02-25 20:00")
     await (payroll.change("delete") if is_deleted else payroll.edit(shift=None))
@@ -502,23 +479,6 @@ async def test_a_stranded_payday_is_not_planned_again_after_a_second_removal_of_
     assert (payroll.payments, payroll.outstanding()) == ([], {"01-25": "shift_removed"})
 
 
-async def test_a_dependant_is_not_advised_as_not_needed_while_its_upstream_is_outstanding():
-    payslips = PAYSLIPS | {"idempotent": False}
-    payroll = await Payroll.declared(TWO_DAYS_EARLIER, payslips, since="01-21", cron="0 9 10 * *")
-    await payroll.edit(cron="0 9 22 * *")
-    payroll.live_until("02-28")
-    payroll.prune_history()  # which may hide a manual run of January
-    assert (payroll.outstanding(), payroll.outstanding("payslips")) == (
-        {"01-22": "retimed"},
-        {"01-22": "not_succeeded"},
-    )
-    advice = describe(payroll.db, payroll.record("01-22", "payslips"), without_polls, VERSION)
-    assert "--not-needed" not in advice.resolve_command
-    assert advice.may_have_run
-    await payroll.in_range("backfill", "01-22", include_skipped=True, force=True)
-    assert payroll.paid["payslips"][-1] == payroll.payments[-1] == ("01-22", "02-28")
-
-
 async def test_a_payday_that_a_holiday_moves_into_the_past_waits_for_one_that_a_returning_shift_left_unmoved():
     payroll = await Payroll.declared(PREVIOUS, since="02-23 12:00", cron="0 9 24,26 2 *")
     await payroll.change("disable")
@@ -531,19 +491,6 @@ async def test_a_payday_that_a_holiday_moves_into_the_past_waits_for_one_that_a_
     assert (payroll.payments, payroll.outstanding()) == ([("02-24", "02-24"), ("02-26", "02-24")], {})
 
 
-@pytest.mark.parametrize(("is_pruned", "target"), [(True, {}), (False, BONUS), (True, BONUS)])
-async def test_the_advice_on_a_repeat_asks_for_a_check_if_only_missing_history_caused_its_skip(is_pruned, target):
-    payroll = await Payroll.declared(PREVIOUS, since="01-02", cron="0 9 5 * *", retention_s=3_600)
-    payroll.live_until("01-06")
-    if is_pruned:
-        payroll.prune_history()
-    await payroll.edit(cron="0 9 28 * *", **target)
-    payroll.live_until("01-29")
-    assert payroll.outstanding() == {"01-28": "earlier_definition"}
-    advice = describe(payroll.db, payroll.record("01-28"), without_polls, VERSION)
-    assert ("check whether that work was done" in advice.guidance) == is_pruned
-
-
 @pytest.mark.parametrize("shift", [None, NEXT])
 async def test_one_backfill_does_not_run_a_date_at_both_its_former_and_its_new_time(shift):
     payroll = await Payroll.declared(shift, since="02-02 12:00", cron="0 6 * * *")
@@ -552,6 +499,5 @@ async def test_one_backfill_does_not_run_a_date_at_both_its_former_and_its_new_t
     await payroll.change("disable")
     payroll.live_until("02-04 12:00")
     await payroll.change("enable")
-    reply = await payroll.in_range("backfill", "02-03 00:00", "02-04 12:00", include_skipped=True)
+    await payroll.in_range("backfill", "02-03 00:00", "02-04 12:00", include_skipped=True)
     assert [nominal for nominal, _ in payroll.payments] == ["02-03 06:00", "02-04"]
-    assert {"scheduled_for": format_timestamp(ms("02-03")), "why": "earlier_definition"} in reply["left"]

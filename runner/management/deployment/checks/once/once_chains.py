@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.management.deployment.checks.chains import chain_after_apply, root_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.forms.due_times import scheduled_now_ms
-from fencepost.runner.planning.calendars import edited_row
+from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 
