@@ -252,7 +252,7 @@ def test_a_dependant_keeps_its_day_when_its_upstream_is_replaced(bank, program):
         assert "apply it just after 2026-01-02T18:00:00Z" in bank.refused(file=edited)
         bank.run_until("01-02T18:01")
     bank.deploy(file=edited)
-    bank.run_until("01-02T19:00")
+    bank.advance(hour_of("2026-01-02T18:00Z" if program == "load" else "2026-01-02T19:00Z"), work=True)
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
 
 
@@ -261,6 +261,7 @@ def test_a_new_time_in_lost_history_is_restored_instead(bank):
     bank.restore(hour_of("2026-01-02T10:00Z"))
     bank.cli("unfreeze")
     bank.deploy(file=[payment(EARLY)])
+    bank.advance(hour_of("2026-01-02T18:00Z"), work=True)
     assert (bank.run_until("01-03T12:00"), outstanding(bank)) == (days(1, 3), [("01-02T18:00", "restored")])
 
 

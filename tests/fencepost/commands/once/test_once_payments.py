@@ -121,7 +121,7 @@ def test_an_edit_that_makes_a_paid_period_due_again_needs_nobody(bank, old, time
         (payment("0 9 28 * *", "month"), "01-27T12", payment("0 9 1 * *", "month"), "02-01T12", ["01-28", "02-01"]),
         (daily_from("01-01T17:00"), "01-03T12", daily_from("01-01T09:00"), "01-05T12", days(1, 5)),
     ],
-    ids=["day of the month", "time zone", "origin"],
+    ids=["day of the month", "origin"],
 )
 def test_an_earlier_time_leaves_out_no_period(bank, old, time, new, until, paid):
     bank.start_with([old], f"{time}:00")

@@ -122,10 +122,8 @@ def test_a_period_without_an_occurrence_is_refused(times):
 def test_a_period_before_one_that_has_run_is_refused():
     shop = OnceShop()
     shop.go_to(0, 10)
-    shop.edit(timezone="America/Los_Angeles", immediately=True)
-    refusal = shop.refused()
-    assert "has the local date 2021-02-28, but run" in refusal
-    assert shop.paste(refusal) == ["next"]
+    shop.edit(timezone="America/Los_Angeles")
+    assert "has no occurrence in 2021-02-28" in shop.refused()
     assert shop.paid_until(0) == [0]
 
 

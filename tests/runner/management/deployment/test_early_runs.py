@@ -2,7 +2,9 @@
 
 import pytest
 
+from fencepost.runner.calendar import next_run
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.planning.calendars import stored_timing
 from tests.support.required import DAY_MS, schedule, site_with
 
 RECEIPT = schedule("receipt", after="payout")
@@ -27,9 +29,9 @@ async def ran_early(keys, dependants):
     ids=["undeclared", "dependant", "idempotent", "once"],
 )
 async def test_new_times_begin_after_the_periods_that_ran_early(keys, dependants):
-    site, _ = await ran_early(keys, dependants)
-    reply = await site.send("/v1/apply", {"schedules": [schedule(cron="0 7 * * *", **keys), *dependants]})
-    assert (reply.status, b"so that no period gains a run" in reply.body) == (200, True)
+    site, early_ms = await ran_early(keys, dependants)
+    await site.apply(schedule(cron="0 7 * * *", **keys), *dependants)
+    assert next_run(stored_timing(site.row()), early_ms).at_ms == early_ms + DAY_MS + DAY_MS // 24
 
 
 async def test_an_edit_that_keeps_the_times_is_accepted_and_so_are_new_times_after_that_day():

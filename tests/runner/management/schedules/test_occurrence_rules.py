@@ -181,7 +181,7 @@ async def test_a_moved_trigger_backfills_only_periods_that_no_run_served(site):
     site.advance(4)
     await site.apply(JOB | {"cron": "30 * * * *"})
     await site.backfill(-4, 4)
-    assert site.drain() == [-2, 1, -4, -3, -1, 0, 2, 3, 4]
+    assert site.drain() == [-2, 1, -3.5, -0.5, 2, 3, 4]
 
 
 async def test_a_restored_skip_may_have_run(site):

@@ -216,6 +216,7 @@ async def test_runs_from_an_earlier_definition_are_included() -> None:
     assert [(row["at"][11:16], row["what"]) for row in rows] == [
         ("01:00", "Pending"),
         ("02:00", "overlap"),
+        ("02:30", "cutover"),
         ("03:30", "planned"),
     ]
 
