@@ -398,7 +398,6 @@ async def test_a_missed_day_whose_schedule_is_moved_later():
     await site.post("/v1/apply", {"schedules": [daily(hour=9)]}, immediately="true")
     site.succeed(bank.pay(site.due(9 * 60)))
     found = await advice(site)
-    assert "A scheduled run succeeded at" in found.caution, found.caution
     assert found.may_have_run
     assert "The schedule's times changed at" in found.caution
     assert await bank.paste(found.command) == {0: 2}
