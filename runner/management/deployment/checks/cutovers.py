@@ -235,7 +235,9 @@ def check_idle_periods(context: Context, specs: Sequence[ScheduleSpec]) -> Itera
             continue
         record = queries.run_or_skip_at(context.db, source.schedule_id, former_ms)
         is_passed_over = former_ms <= source.watermark_ms or _is_excused(source, former_ms, context.commit.now_ms)
-        has_history = former_ms > coverage_of(source).created_ms and not is_pruned(source, former_ms)
+        # Other times were in force before these, so the lack of a record shows nothing.
+        since_ms = coverage_of(source).retimed_ms if source.splice is None else source.splice.since_ms
+        has_history = former_ms > max(since_ms, coverage_of(source).created_ms) and not is_pruned(source, former_ms)
         if (record is None and is_passed_over and has_history) or (record is not None and record.reason == "excluded"):
             facts = _period_facts(decision.comparison.old, former_ms) | {"new": format_timestamp(withheld_ms or 0)}
             yield Finding(Code.IDLE_PERIOD, spec.qualified_name, facts)

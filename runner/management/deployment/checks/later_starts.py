@@ -73,7 +73,7 @@ def read_start_edits(context: Context, spec: ScheduleSpec) -> Iterator[StartEdit
     is_required = any(each.is_required for each in work)
     if is_required or any(map(is_not_idempotent, work)):
         held_ms = held_ahead(commit, source, source, commit.now_ms)
-        done_ms = takewhile(lambda at_ms: source.spec.once != spec.once or _is_done(commit, source, at_ms), held_ms)
+        done_ms = takewhile(lambda at_ms: _is_done(commit, source, at_ms), held_ms)
         yield StartEdit(spec, source, is_required, max(done_ms, default=0))
 
 
