@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.explore.simulate import next_runs
 from tests.explore.simulate.careless import bank, timetable
 from tests.explore.simulate.careless.plans import SHAPE_ODDS, careless_plan, draw_careless
+from tests.explore.simulate.cutover_faults import name_no_period, never_wait
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
@@ -23,6 +25,11 @@ def counts_of(plan):
     return result.oracle.counts
 
 
+def violations_of(plan):
+    with logs_silenced():
+        return "\n".join(run_plan(plan).violations)
+
+
 def daily(*steps, traits=(), hour=9):
     """Return the plan of a required payment at an hour in UTC. Each step begins with its hour after Tuesday 00:00."""
     shape = {key: key in {"is_required", *traits} for key in (*SHAPE_ODDS, "is_plain")}
@@ -31,7 +38,7 @@ def daily(*steps, traits=(), hour=9):
 
 
 def test_fixed_seeds():
-    counts = sum((counts_of(draw_careless(seed)) for seed in (4, 5)), Counter())
+    counts = sum((counts_of(draw_careless(seed)) for seed in (4, 115)), Counter())
     assert counts.keys() >= {"pasted commands", "trigger: refused", "due periods: outstanding", "restores"}
 
 
@@ -94,39 +101,43 @@ def test_an_early_trigger_that_is_lost_leaves_its_day_outstanding():
 
 def test_each_day_that_a_start_leaves_out_is_outstanding():
     counts = counts_of(daily((7, "edit", {"start_in_hours": 60})))
-    assert (counts["omitted periods: outstanding"], counts["omitted periods: named in a warning"]) == (3, 0)
+    assert counts["displaced periods: outstanding"] == 3
 
 
 def test_each_of_two_starts_makes_its_days_outstanding():
     counts = counts_of(daily((7, "edit", {"start_in_hours": 60}), (8, "edit", {"start_in_hours": 108})))
-    assert counts["omitted periods: outstanding"] == 5
+    assert counts["displaced periods: outstanding"] == 5
 
 
 def test_a_day_that_regained_its_occurrence_is_outstanding_when_a_later_start_leaves_it_out():
     edits = {"hour": 17, "start_in_hours": 60}, {"hour": 17}, {"start_in_hours": 60}
     counts = counts_of(daily(*((-8, "edit", each) for each in edits), hour=5))
-    assert counts["omitted periods: outstanding"] == 5
+    assert counts["displaced periods: outstanding"] == 5
 
 
-@pytest.mark.parametrize("rename", [{}, {"rename": ["load", "pruned"]}])
-def test_a_pruned_chain_that_returns_with_an_earlier_time_leaves_its_day_outstanding(rename):
-    plan = daily((7, "prune"), (7, "edit", {"hour": 5} | rename), traits=["has_load"])
-    assert counts_of(plan)["omitted periods: outstanding"] == 1
+def test_a_pruned_chain_that_returns_with_an_earlier_time_pays_its_day():
+    plan = daily((7, "prune"), (7, "edit", {"hour": 5}), traits=["has_load"])
+    assert counts_of(plan)["displaced periods: paid"] == 1
+
+
+def test_it_is_refused_if_its_load_is_another_schedule():
+    plan = daily((7, "prune"), (7, "edit", {"hour": 5, "rename": ["load", "pruned"]}), traits=["has_load"])
+    assert counts_of(plan)["apply: refused"] == 1
 
 
 def test_a_start_that_drops_a_month_makes_it_outstanding_after_a_test():
     shape = {key: key == "is_required" for key in SHAPE_ODDS}
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "month", shape)
     plan = careless_plan([define, (1, "trigger", "payment", True), (2, "edit", {"start_in_hours": 240, "per": "day"})])
-    assert counts_of(plan)["omitted periods: outstanding"] == 1
+    assert counts_of(plan)["displaced periods: outstanding"] == 1
 
 
-@pytest.mark.parametrize(("before", "outcome"), [([], "outstanding"), ([(1, "prune")], "named in a warning")])
-def test_a_new_name_does_not_hide_a_month_that_a_daily_period_leaves_out(before, outcome):
+@pytest.mark.parametrize(("before", "paid"), [([], 1), ([(48, "prune")], 0)])
+def test_a_new_name_keeps_the_payday_of_its_month_unless_an_earlier_apply_pruned_it(before, paid):
     shape = {key: key == "is_required" for key in SHAPE_ODDS}
     define = (0, "define", {"rhythm": "month", "day": 28, "hour": 9, "zone": "UTC"}, "day", shape)
-    plan = careless_plan([define, *before, (1, "edit", {"day": 5, "version": 2, "rename": ["payment", "pruned"]})])
-    assert counts_of(plan)[f"omitted periods: {outcome}"] == 1
+    plan = careless_plan([define, *before, (48, "edit", {"day": 22, "version": 2, "rename": ["payment", "pruned"]})])
+    assert counts_of(plan)["displaced periods: paid"] == paid
 
 
 @pytest.mark.parametrize(("is_test", "outstanding"), [(False, 0), (True, 1)])
@@ -146,7 +157,7 @@ def test_a_pause_and_max_runs_excuse_only_their_own_days():
     pause = (7, "pause", "payment"), (12, "resume", False)
     limit = (13, "edit", {"further_runs": 0}), (60, "edit", {})
     counts = counts_of(daily(*pause, *limit, (61, "edit", {"start_in_hours": 30})))
-    assert (counts["due periods: paused or beyond max_runs"], counts["omitted periods: outstanding"]) == (2, 1)
+    assert (counts["due periods: excused"], counts["displaced periods: outstanding"]) == (2, 1)
 
 
 def test_the_days_that_a_restore_loses_are_not_paid_again():
@@ -185,46 +196,59 @@ def test_a_pause_does_not_excuse_that_dependant_after_an_edit_of_the_work_and_th
     [
         {"rename": ["payment", "forgotten"]},
         {"rename": ["payment", "forgotten"], "hour": 17, "version": 2},
-        {"zone": "America/New_York", "hour": 23},
     ],
-    ids=["rename", "rename with other work", "repeated date"],
+    ids=["rename", "rename with other work"],
 )
 def test_a_plain_apply_is_refused_until_it_follows_the_advice(edit):
     counts = counts_of(daily((2, "edit", edit), traits=["is_plain", "has_receipt"], hour=0))
     assert (counts["apply: refused"], counts["remedies"], counts["due periods: outstanding"]) == (1, 1, 0)
 
 
-def test_a_plain_apply_of_a_later_hour_needs_no_remedy_and_pays_once():
-    counts = counts_of(daily((12, "edit", {"hour": 17}), traits=["is_plain"]))
-    assert (counts["apply: accepted"], counts["apply: refused"]) == (2, 0)
+@pytest.mark.parametrize(
+    ("at", "edit", "violation"),
+    [
+        (12, {"hour": 17}, "paid by two runs"),
+        (7, {"hour": 5}, "is not paid"),
+        (10, {"zone": "Pacific/Honolulu", "hour": 5}, "paid by two runs"),
+    ],
+)
+def test_a_plain_apply_of_another_time_pays_once_only_if_it_waits(at, edit, violation, monkeypatch):
+    plan = daily((at, "edit", edit), traits=["is_plain", "has_receipt"])
+    counts = counts_of(plan)
+    assert (counts["apply: refused"], counts["due periods: outstanding"]) == (0, 0)
+    never_wait(monkeypatch)
+    assert violation in violations_of(plan)
 
 
-@pytest.mark.parametrize("edit", [{"hour": 5}, {"start_in_hours": 12}])
-def test_a_day_that_a_plain_apply_leaves_out_is_outstanding(edit):
-    counts = counts_of(daily((7, "edit", edit), traits=["is_plain", "has_receipt"]))
-    assert counts["omitted periods: outstanding"] == 2
+@pytest.mark.parametrize(("at", "hour", "violation"), [(12, 17, "paid by two runs"), (7, 5, "is not paid")])
+def test_an_immediate_edit_must_name_the_period_that_it_repeats_or_leaves_out(at, hour, violation, monkeypatch):
+    plan = daily((at, "edit", {"hour": hour, "is_immediate": True}), traits=["is_plain"])
+    assert violations_of(plan) == ""
+    name_no_period(monkeypatch)
+    assert violation in violations_of(plan)
 
 
-@pytest.mark.parametrize("edit", [{"hour": 5}, {"start_in_hours": 12}])
-def test_so_is_a_day_that_a_pruned_chain_leaves_out_when_it_returns(edit):
-    counts = counts_of(daily((7, "prune"), (7, "edit", edit), traits=["is_plain", "has_receipt"]))
-    assert counts["omitted periods: outstanding"] == 2
+@pytest.mark.parametrize("before", [[], [(7, "prune")]])
+@pytest.mark.parametrize(("edit", "result"), [({"hour": 5}, "paid"), ({"start_in_hours": 12}, "outstanding")])
+def test_a_day_that_a_plain_apply_displaces_is_not_lost(before, edit, result):
+    counts = counts_of(daily(*before, (7, "edit", edit), traits=["is_plain", "has_receipt"]))
+    assert counts[f"displaced periods: {result}"] == 2
 
 
 def test_a_day_that_regained_its_occurrence_is_outstanding_again_after_a_rollback():
     steps = (7, "edit", {"start_in_hours": 4}), (12, "edit", {"hour": 17}), (13, "roll_back")
-    assert counts_of(daily(*steps, traits=["is_plain"]))["omitted periods: outstanding"] >= 1
+    assert counts_of(daily(*steps, traits=["is_plain"]))["displaced periods: outstanding"] >= 1
 
 
-@pytest.mark.parametrize(("resumes_at", "outstanding"), [(8, 2), (12, 0)])
-def test_a_pause_excuses_that_day_only_if_it_covers_the_former_time(resumes_at, outstanding):
+@pytest.mark.parametrize(("resumes_at", "paid"), [(8, 2), (12, 0)])
+def test_a_pause_excuses_that_day_only_if_it_covers_the_former_time(resumes_at, paid):
     steps = (7, "pause", "payment"), (7, "edit", {"hour": 5}), (resumes_at, "resume", False)
-    assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["omitted periods: outstanding"] == outstanding
+    assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["displaced periods: paid"] == paid
 
 
 def test_neither_does_the_pause_of_a_dependant_that_ends_before_the_former_time():
     steps = (7, "pause", "receipt"), (7, "edit", {"hour": 5}), (8, "resume", False)
-    assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["omitted periods: outstanding"] == 2
+    assert counts_of(daily(*steps, traits=["is_plain", "has_receipt"]))["displaced periods: paid"] == 2
 
 
 @pytest.mark.parametrize("module", [bank, timetable])
@@ -238,5 +262,6 @@ def test_the_bank_imports_no_product_code(module):
         "itertools",
         "typing",
         "zoneinfo",
+        next_runs.__name__,
         timetable.__name__,
     }

@@ -31,7 +31,6 @@ OUTDATED = {
     "lost_reply": ((*FAILED, READ), [DECLINED, LOST_REPLY]),
     "rerun_after_a_trigger": ((*FAILED, READ, "trigger", WAIT, FAILOVER), [DECLINED]),
     "backfill_after_a_trigger": ((*MISSED, READ, "trigger", WAIT), []),
-    "retimed": ((*MISSED, READ, "retime later", Action(0, "wait", (130,))), []),
     "restored": ((*FAILED, READ, BACK_UP, ONCE, "restore", REPORT), [DECLINED]),
 }
 """The steps before the pastes, and the charges of the first run. Any further run would pay the day again."""

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from fencepost.runner.checkpoint.apply.schedules import pause
-from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables.runs import selection
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.operations import oracle, timetable
@@ -141,20 +140,11 @@ def backfill_after_retiming(old_minute, edited_s):
         return run_plan(Plan(0, kind="operations", actions=actions))
 
 
-def test_a_run_that_a_retiming_left_out_can_be_backfilled():
-    result = backfill_after_retiming(old_minute=6, edited_s=700)
+@pytest.mark.parametrize(("old_minute", "edited_s"), [(6, 700), (6, 1_000), (1, 700), (9, 700)])
+def test_a_new_time_from_before_its_edit_is_not_backfilled(old_minute, edited_s):
+    result = backfill_after_retiming(old_minute, edited_s)
     assert not result.violations
-    assert [each.scheduled_s - timetable.START_S for each in result.oracle.launches()][:3] == [360, 600, 1_200]
-
-
-@pytest.mark.parametrize(
-    ("old_minute", "edited_s"), [(6, 1_000), (1, 700), (9, 700)], ids=["ran later", "ran just after", "ran just before"]
-)
-def test_oracle_detects_the_backfill_of_a_served_period(old_minute, edited_s, monkeypatch):
-    assert not backfill_after_retiming(old_minute, edited_s).violations
-    monkeypatch.setattr(occurrence, "was_left_out", lambda *_: True)
-    violations = backfill_after_retiming(old_minute, edited_s).violations
-    assert violations[0].startswith("rule 2: backfill repeats a period")
+    assert timetable.START_S + 600 not in [each.scheduled_s for each in result.oracle.launches()]
 
 
 def violations_of_interrupted_backfill(*interruption):

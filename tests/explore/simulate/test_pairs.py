@@ -11,7 +11,8 @@ from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply.schedules import pause
 from fencepost.runner.management.deployment import review
-from fencepost.runner.management.deployment.checks import other_namespaces, stakes
+from fencepost.runner.management.deployment.checks import other_namespaces
+from tests.explore.simulate.cutover_faults import never_wait
 from tests.explore.simulate.old_rules import run_with_old_rules
 from tests.explore.simulate.pairs import (
     every_pair,
@@ -146,21 +147,15 @@ VERSION_7_DEFECTS = {
 }
 PAIRS_WARNED_OF = {
     ("running, with a dependant", "add a check"): "rule 4: an edit skipped a waiting occurrence",
-    ("succeeded today, from a list", "retime later"): "rule 4: a period ran twice",
     ("pruned for a period", "roll back"): "rule 4: a revival hid a missed run",
 }
-WARNED_OF = {
-    "daily_schedule_moved_later": "rule 4: a period ran twice",
-    "daily_schedule_moved_earlier": "rule 4: a period was left out",
-    "daily_schedule_moved_to_another_zone": "rule 4: a period was left out",
-}
-"""By saved plan, the violation that only a warning excuses."""
 
 SAMPLE = [
     *VERSION_4_DEFECTS,
     *VERSION_6_DEFECTS,
     *VERSION_7_DEFECTS,
     *PAIRS_WARNED_OF,
+    ("succeeded today, from a list", "retime later"),
     ("running and paused", "prune", "roll back"),
     ("unknown after a crash", "rename", "trigger"),
     ("running and paused", "rename and edit", "roll back"),
@@ -268,7 +263,6 @@ def test_oracle_detects_defect_of_version_7(case):
 @pytest.mark.parametrize("case", PAIRS_WARNED_OF, ids="; ".join)
 def test_oracle_detects_a_pair_without_its_warning(case, monkeypatch):
     monkeypatch.setattr(Outcome, "warnings", [])
-    monkeypatch.setattr(stakes, "weigh", lambda _context, finding, _served: finding)  # no note or refusal either
     assert PAIRS_WARNED_OF[case] in "\n".join(run(pair_plan(*case)).violations)
 
 
@@ -288,23 +282,16 @@ def test_oracle_detects_a_copy_in_another_namespace(monkeypatch):
     assert "rule 4: a period ran twice" in "\n".join(violations)
 
 
-@pytest.mark.parametrize("name", WARNED_OF)
-def test_oracle_detects_a_missing_warning(name, monkeypatch):
-    monkeypatch.setattr(Outcome, "has_warned", False)
-    assert WARNED_OF[name] in "\n".join(run(saved_plan(name)).violations)
+def test_oracle_detects_a_new_time_that_does_not_wait(monkeypatch):
+    never_wait(monkeypatch)
+    assert "rule 4: a period ran twice" in "\n".join(run(saved_plan("daily_schedule_moved_later")).violations)
 
 
-@pytest.mark.parametrize(
-    ("state", "retiming", "violation"),
-    [
-        ("succeeded today", "retime later", "rule 4: a period ran twice"),
-        ("due later today", "retime earlier", "rule 4: a period was left out"),
-    ],
-)
-def test_a_restore_excuses_nothing_that_preceded_it(state, retiming, violation, monkeypatch):
-    monkeypatch.setattr(Outcome, "has_warned", False)
+def test_a_restore_excuses_nothing_that_preceded_it(monkeypatch):
+    never_wait(monkeypatch)
     next_day = Action(0, "wait", (70,)), Action(0, "outage", (timetable.DAY_S,)), Action(0, "wait", (40,))
-    assert violation in "\n".join(run(pair_plan(state, retiming, *next_day, "restore", idempotent=True)).violations)
+    plan = pair_plan("succeeded today", "retime later", *next_day, "restore", idempotent=True)
+    assert "rule 4: a period ran twice" in "\n".join(run(plan).violations)
 
 
 def test_oracle_detects_a_change_that_nobody_asked_for(monkeypatch):

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.explore.simulate.cutover_faults import always_wait, never_wait, print_later_runs
 from tests.explore.simulate.paydays import bank, forecast, terms
 from tests.explore.simulate.paydays.plans import draw_paydays, payday_plan
 from tests.explore.simulate.quiet import logs_silenced
@@ -105,21 +106,38 @@ def test_a_backfill_does_not_repeat_a_date_that_waited_through_a_retiming_in_a_p
 
 
 @pytest.mark.parametrize("per", [None, "month"])
-def test_a_payday_that_a_retiming_moves_to_before_a_pause_is_outstanding(per):
+def test_a_retiming_does_not_move_a_payday_to_before_a_pause(per):
     steps = (FRIDAY, 12, "pause"), (FRIDAY, 12, "edit", {"hour": 9}), (FRIDAY, 12, "resume", False)
-    assert payroll(SUNDAY, PREVIOUS, *steps, per=per).counts["payroll: outstanding"] == 1
+    assert payroll(SUNDAY, PREVIOUS, *steps, per=per).is_paid("payroll", date(2026, 9, SUNDAY))
 
 
-@pytest.mark.parametrize("edit", [{"days": "10"}, {"shift": PREVIOUS, "close": [september(MONDAY)]}])
-def test_a_month_that_an_edit_leaves_without_a_payday_is_outstanding(edit):
-    assert payroll(MONDAY, None, (SATURDAY, 12, "edit", edit)).counts["periods that an edit left without a payday"] == 1
+def test_a_month_that_a_new_shift_leaves_without_a_payday_is_outstanding():
+    counts = payroll(MONDAY, None, (SATURDAY, 12, "edit", {"shift": PREVIOUS, "close": [september(MONDAY)]})).counts
+    assert counts["periods that a new shift left without a payday"] == 1
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "mutate", "violation"),
+    [
+        (SATURDAY, "30", never_wait, "a period was paid twice"),
+        (MONDAY, "24", never_wait, "0 paydays"),
+        (TUESDAY, "30", always_wait, "a former payday stays"),
+        (MONDAY, "24", print_later_runs, "other runs than the next two"),
+    ],
+)
+def test_the_bank_notices_a_wrong_cutover(old, new, mutate, violation, monkeypatch):
+    plan = payroll_plan(old, NEXT, (SUNDAY, 20, "edit", {"days": new}))
+    passed(plan)
+    mutate(monkeypatch)
+    with logs_silenced():
+        assert violation in str(run_plan(plan).violations)
 
 
 def test_a_paid_month_keeps_no_item_of_a_former_calendar():
     late_shift = {"shift": PREVIOUS, "close": [september(MONDAY)]}
     edits = late_shift, {"shift": None, "open": [september(MONDAY)]}, {"days": "10"}, {"days": str(TUESDAY)}
     steps = ((SATURDAY, 9 + index, "edit", edit) for index, edit in enumerate(edits))
-    assert payroll(MONDAY, None, *steps, per="month", has_payslips=True).is_paid("payroll", date(2026, 9, TUESDAY))
+    assert payroll(MONDAY, None, *steps, per="month", has_payslips=True).is_paid("payroll", date(2026, 9, MONDAY))
 
 
 def test_a_retiming_among_excluded_dates_holds_back_no_later_month():
@@ -131,11 +149,6 @@ def test_a_retiming_among_excluded_dates_holds_back_no_later_month():
     )
     result = payroll(FRIDAY, NEXT, *steps)  # day 83 of September is 22 November
     assert [result.is_paid("payroll", date(2026, month, 26)) for month in (11, 12)] == [True, True]
-
-
-def test_a_backfill_from_before_the_creation_is_printed_with_a_caution():
-    steps = (22, 12, "edit", {"days": "15"}), (22, 13, "read_advice")
-    assert payroll(FRIDAY, NEXT, *steps).counts["printed backfills from before the creation"] >= 2
 
 
 def test_a_backfill_from_before_the_creation_does_not_repeat_a_date():
@@ -178,6 +191,6 @@ def test_a_resumption_with_a_catch_up_pays_the_payday_of_the_pause():
 
 
 @pytest.mark.parametrize("resumed_hour", [18, 20])
-def test_a_date_that_a_pause_left_out_is_paid_at_a_new_hour_that_is_still_to_come(resumed_hour):
+def test_a_date_that_a_pause_excused_is_not_paid_at_a_new_hour(resumed_hour):
     steps = sorted([(FRIDAY, 10, "pause"), (FRIDAY, 19, "edit", {"hour": 23}), (FRIDAY, resumed_hour, "resume", False)])
-    assert payroll(FRIDAY, NEXT, *steps, per="month").is_paid(bank.PAYROLL, date(2026, 9, FRIDAY))
+    assert not payroll(FRIDAY, NEXT, *steps, per="month").is_paid(bank.PAYROLL, date(2026, 9, FRIDAY))

@@ -3,43 +3,39 @@
 `test_idle_slots.py` and `test_unpruned_renames.py` do the same for stalled workers and for renames.
 """
 
-from functools import partial
-
 import pytest
-from msgspec import UNSET, structs
+from msgspec import structs
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.facts import Fact
 from fencepost.runner.calendar import timing
-from fencepost.runner.checkpoint.apply.once import second_occurrences
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.rerun import recheck
 from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.service import Management
-from fencepost.runner.management.deployment.checks import retiming, shifted_times
+from fencepost.runner.management.deployment.checks import shifted_times
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
+from tests.explore.simulate.cutover_faults import never_wait
 from tests.explore.simulate.operations import cluster
-from tests.explore.simulate.pairs.interfaces import Outcome
 from tests.explore.simulate.pairs.plans import pair_plan
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.retimings.plans import SHAPE_ODDS, missed_payment, retiming_plan
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
+from tests.explore.simulate.test_careless_plans import daily
 from tests.explore.simulate.test_chain_plans import INVOICE, PRICE
 from tests.explore.simulate.test_payday_plans import (
     CLOSE_MONDAY,
     FRIDAY,
     MONDAY,
-    NEXT,
     OPEN_MONDAY,
     OVERDUE_IN_A_PAUSE,
     PREVIOUS,
@@ -47,8 +43,6 @@ from tests.explore.simulate.test_payday_plans import (
     SUNDAY,
     payroll_plan,
 )
-
-NEXT_DAY = Action(0, "wait", (70,)), Action(0, "outage", (86_400,)), Action(0, "wait", (40,))
 
 
 def withdraw_every_rerun_at_an_edit_to_false(patch):
@@ -65,20 +59,8 @@ def leave_no_skip_outstanding(patch):
     patch.setattr(outstanding_marks, "marked_skip", lambda _commit, _schedule, skip, **_: skip)
 
 
-def take_missing_history_for_a_run(patch):
-    patch.setattr(surplus, "is_shown_by_records", lambda *_: True)
-
-
-def take_every_missed_period_for_served(patch):
-    patch.setattr(surplus, "_may_have_run_in", lambda *_: True)
-
-
 def omit_every_caution(patch):
     patch.setattr(CautionReasons, "of", lambda _: CautionReasons())
-
-
-def hide_warnings(patch):
-    patch.setattr(Outcome, "has_warned", False)
 
 
 def bring_jobs_forward_at_a_restore(patch):
@@ -99,12 +81,11 @@ def record_no_failure_down_a_chain(patch):
     )
 
 
-def double_intervals_with_an_origin(patch):
+def skip_every_other_interval(patch):
     times = timing._interval_times
 
     def doubled(trigger, *args):
-        factor = 1 if trigger.origin_ms is UNSET else 2
-        return times(structs.replace(trigger, interval_s=factor * trigger.interval_s), *args)
+        return times(structs.replace(trigger, interval_s=2 * trigger.interval_s), *args)
 
     patch.setattr(timing, "_interval_times", doubled)
 
@@ -136,25 +117,6 @@ def extend_lost_history_by_a_week(patch):
         return structs.replace(replanned, moves=structs.replace(replanned.moves, lost_until_ms=lost_until_ms))
 
     patch.setattr(moved_edits, "replan", extended)
-
-
-def pass_over_more_days_at_a_retiming(patch, days=10):
-    def taken_until_ms(row, *_):
-        return row.watermark_ms + days * 86_400_000
-
-    patch.setattr(replanning, "_taken_until_ms", taken_until_ms)
-
-
-def keep_a_success_outstanding(patch):
-    patch.setattr(outstanding_marks, "without_marks", lambda _commit, run: run)
-
-
-def take_every_holder_for_a_new_time(patch):
-    patch.setattr(second_occurrences, "_has_former_time", lambda *_: False)
-
-
-def warn_of_no_delay(patch):
-    patch.setattr(retiming, "_find_delay", lambda *_: None)
 
 
 def overlook_forgotten_schedules(patch):
@@ -226,15 +188,21 @@ CASES = {
         omit_every_caution,
         "a command without a caution paid a period again",
     ),
-    "surplus skip": (
-        pair_plan("succeeded today", "retime later", idempotent=False, script=["fails"]),
-        leave_no_skip_outstanding,
-        "the schedule has stopped running",
+    "period that a pause excused at its former time": (
+        daily(
+            (7, "pause", "payment"),
+            (10, "edit", {"hour": 17}),
+            (11, "resume", False),
+            (31, "edit", {"hour": 5}),
+            (58, "edit", {"hour": 0}),
+        ),
+        never_wait,
+        "is not paid",
     ),
-    "rewind": (
-        pair_plan("due later today", "retime earlier", *NEXT_DAY, "clock rewind"),
-        hide_warnings,
-        "a period was left out",
+    "week of an interval, which has no periods": (
+        saved_plan("new_time_precedes_a_restore_and_its_dependant"),
+        skip_every_other_interval,
+        "is not paid",
     ),
     "due times of a backup": (
         pair_plan("scheduled", "restore"),
@@ -245,17 +213,6 @@ CASES = {
         chain_plan(PRICE, INVOICE, ("trigger_late", 1, "price", "failed")),
         record_no_failure_down_a_chain,
         "which is not outstanding",
-    ),
-    "interval before its first run": (hourly_plan("has_origin"), double_intervals_with_an_origin, "nothing is paid"),
-    "pruned interval": (
-        hourly_plan("has_origin", "is_pruned", steps=[("retime", 20, "UTC")]),
-        double_intervals_with_an_origin,
-        "nothing is paid",
-    ),
-    "repeat of a load that failed": (
-        hourly_plan("has_load", "is_required", steps=[*missed_payment(5), ("retime", 30, "UTC")]),
-        take_every_missed_period_for_served,
-        "although nothing had paid its period",
     ),
     "outstanding range": (
         hourly_plan("is_required", steps=missed_payment(5)),
@@ -302,11 +259,6 @@ CASES = {
         extend_lost_history_by_a_week,
         "did not start on its day",
     ),
-    "new date in a week that has had its payday": (
-        payroll_plan("fri", ["previous", 3], (23, 12, "edit", {"days": "thu", "shift": NEXT})),
-        pass_over_more_days_at_a_retiming,
-        "neither paid nor outstanding",
-    ),
     "payday after those in lost history": (
         payroll_plan("*", PREVIOUS, (FRIDAY, 12, "lose_history", 12, None), (SATURDAY, 12, *CLOSE_MONDAY)),
         extend_lost_history_by_a_week,
@@ -322,63 +274,10 @@ CASES = {
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
     ),
-    "month that was paid early before a retiming": (
-        payroll_plan(SUNDAY, PREVIOUS, (SATURDAY, 12, "edit", {"days": "29"}), per="month"),
-        take_every_holder_for_a_new_time,
-        "a paid month is outstanding",
-    ),
-    "new date behind a payday that was paid early": (
-        saved_plan("new_payday_behind_an_early_payment"),
-        partial(pass_over_more_days_at_a_retiming, days=31),
-        "neither paid nor outstanding",
-    ),
-    "missed week that a new time has paid": (
-        saved_plan("new_time_pays_a_missed_week"),
-        omit_every_caution,
-        "paid by two runs",
-    ),
-    "advised start after pruned history": (
-        saved_plan("advised_start_after_pruned_history"),
-        warn_of_no_delay,
-        "neither paid nor",
-    ),
     "time of a forgotten schedule under other tzdata": (
         saved_plan("new_tzdata_after_a_forgotten_deletion"),
         overlook_forgotten_schedules,
         "reported as not run although it launched",
-    ),
-    "repeat whose skip is pruned": (
-        saved_plan("pruned_skip_of_a_repeat"),
-        leave_no_skip_outstanding,
-        "required work was forgotten",
-    ),
-    "interval whose skipped repeat is pruned": (
-        hourly_plan("has_origin", "is_pruned", steps=[("retime", 28, "UTC"), ("retime", 45, "UTC")]),
-        double_intervals_with_an_origin,
-        "nothing is paid",
-    ),
-    "interval that skips a repeat": (
-        saved_plan("interval_skips_a_repeat_after_an_edit"),
-        double_intervals_with_an_origin,
-        "nothing is paid",
-    ),
-    "month whose excluded payday is pruned": (
-        saved_plan("retiming_after_a_pruned_excluded_payday"),
-        take_missing_history_for_a_run,
-        "advised as not needed",
-    ),
-    "paid date after a change of the hour": (
-        payroll_plan(
-            SATURDAY,
-            NEXT,
-            (FRIDAY, 9, "edit", {"hour": 9}),
-            (SUNDAY, 9, "edit", {"shift": None}),
-            (SUNDAY, 10, "read_advice"),
-            (SUNDAY, 10, "paste"),
-            per="month",
-        ),
-        keep_a_success_outstanding,
-        "a paid date is outstanding",
     ),
 }
 

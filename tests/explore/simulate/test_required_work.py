@@ -19,7 +19,6 @@ CASES = {
     "rename_and_prune": (("failed", "rename and edit", "prune"), DAILY),
     "keep": (("failed", TWO_PERIODS, "run as printed"), {"policies": {"keep": 1}}),
     "retention": (("failed", WEBHOOK, SWEEP, "run as printed"), DAILY | {"policies": {"retention": "1m"}}),
-    "retiming": (("due later today", "retime earlier"), {}),
     "retimed_under_a_wrong_clock": (
         ("scheduled", Action(0, "wrong_clock", ()), TWO_PERIODS, TWO_PERIODS, "retime later", "clock rewind"),
         {},

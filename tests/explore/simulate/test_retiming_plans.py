@@ -2,8 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.apply.legacy import retimed_skips
-from fencepost.runner.management.deployment.checks import retiming
+from tests.explore.simulate.cutover_faults import name_no_period, never_wait
 from tests.explore.simulate.pairs.plans import REQUIRED, pair_plan
 from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
@@ -16,27 +15,25 @@ def result_of(plan):
         return run_plan(plan)
 
 
-@pytest.mark.parametrize("seed", [0, 1])  # their trigger is cron
-def test_a_period_is_paid_twice_only_if_its_surplus_occurrence_is_not_skipped(seed, monkeypatch):
-    plan = draw_retimings(seed)
-    assert result_of(plan).violations == []
-    monkeypatch.setattr(retiming, "_find_surplus", lambda *_: ((), None))
-    assert "paid twice" in str(result_of(plan).violations)
-
-
-@pytest.mark.parametrize(
-    ("verdict", "violation"), [("settled", "is not outstanding"), ("outstanding", "although its work has succeeded")]
-)
-def test_the_oracle_notices_a_wrong_verdict_on_a_surplus_occurrence(verdict, violation, monkeypatch):
-    moves = [("until", 10), ("retime", 33, "UTC"), ("until", 40), ("retime", 5, "UTC")]
-    plan = retiming_plan([define(5), ("until", 7), *moves, ("fail_next",), *moves])
-    assert result_of(plan).violations == []
-    monkeypatch.setattr(retimed_skips, "_judge", lambda *_: verdict)
-    assert violation in str(result_of(plan).violations)
-
-
 def define(minute, *traits):
     return ("define", minute, {key: key in traits for key in SHAPE_ODDS})
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_fixed_seeds(seed):
+    result = result_of(draw_retimings(seed))
+    assert result.violations == []
+    assert result.oracle.counts["printed runs that launched"]
+
+
+@pytest.mark.parametrize("traits", [(), ("has_origin", "has_load")])
+@pytest.mark.parametrize(("is_immediate", "mutate"), [(False, never_wait), (True, name_no_period)])
+@pytest.mark.parametrize(("old", "new", "violation"), [(5, 33, "paid twice"), (33, 5, "neither paid")])
+def test_the_oracle_kills_a_mutant(old, new, violation, is_immediate, mutate, traits, monkeypatch):
+    plan = retiming_plan([define(old, *traits), ("until", 10), ("retime", new, "UTC", is_immediate)])
+    assert result_of(plan).violations == []
+    mutate(monkeypatch)
+    assert violation in str(result_of(plan).violations)
 
 
 @pytest.mark.parametrize("traits", [(), ("has_load",), ("has_origin",)])
@@ -50,7 +47,7 @@ def test_an_interval_pays_every_hour():
     assert result.violations == []
 
 
-def test_a_kept_backfill_does_not_repeat_a_pruned_payment():
+def test_a_kept_backfill_pays_a_missed_hour_once_after_a_retiming():
     steps = [*missed_payment(5), ("retime", 33, "UTC"), ("read_advice",), ("until", 58), ("paste",)]
     result = result_of(retiming_plan([define(5, "is_required", "is_pruned"), *steps]))
     assert (result.violations, result.oracle.counts["kept backfills"]) == ([], 1)
@@ -64,7 +61,7 @@ def test_a_restore_that_loses_an_earlier_time_pays_once_if_it_stays_frozen_until
 
 
 @pytest.mark.parametrize("interface", ["cli", "python"])
-def test_a_surplus_occurrence_in_a_pair_plan_is_not_pasted(interface):
+def test_a_later_time_in_a_pair_plan_leaves_nothing_to_paste(interface):
     steps = ("retime later", Action(0, "wait", (130,)), "paste as printed")
     plan = pair_plan("succeeded today", *steps, interface=interface, idempotent=False, has_dependant=True)
     result = result_of(plan)
@@ -74,6 +71,6 @@ def test_a_surplus_occurrence_in_a_pair_plan_is_not_pasted(interface):
 
 
 @pytest.mark.parametrize("required", [(), REQUIRED])
-def test_a_pair_plan_can_end_with_a_surplus_occurrence(required):
+def test_a_pair_plan_can_end_before_its_cutover(required):
     plan = pair_plan("succeeded today", "retime later", "restore", "rename", idempotent=False, required=required)
     assert result_of(plan).violations == []

@@ -3,20 +3,20 @@
 An *account* is one kind of work with its own `once` id, under any name and with any arguments.
 """
 
-import re
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, datetime, timedelta
 from itertools import pairwise, takewhile
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 from tests.explore.simulate.careless.timetable import UNITS, Timetable, period_of
+from tests.explore.simulate.next_runs import NextRuns
 
+PERIOD_DAYS = {"day": 1, "week": 7, "month": 31}
+HALF_A_WEEK = timedelta(days=3.5)
 TOMBSTONE = timedelta(days=30)
 """For how long the definition of a deleted schedule is certain to be kept."""
-_LEFT_OUT_DATES = re.compile(r"no run is left for ([\d-]{10})(?: to ([\d-]{10}))?")
-_LEFT_OUT_TIMES = re.compile(r"it no longer runs at (\S+Z), and next runs at (\S+Z)")
 
 
 class Terms(NamedTuple):
@@ -53,22 +53,22 @@ class Launch:
 
 @dataclass
 class Due:
-    """An occurrence that a deployment called for.
+    """An occurrence that a deployment called for. Any payment in its period serves it.
 
     Attributes:
-        is_omitted: an edit took it away, and gave its period no other.
-        is_warned: the apply's warning named it.
-        is_promised: its period is declared, so it must become outstanding in spite of the warning.
-        is_excused: a pause or `max_runs` may have stopped it.
+        times: the trigger that has it, without a `start`.
+        is_displaced: an edit gave its period a time that had passed, or one before a `start`.
+        is_waived: `--immediately` said that it leaves this period out, or the work no longer has such periods.
+        is_excused: a pause, a deletion or `max_runs` may have stopped it.
         paused_upstream: the account that it follows, if only a pause of that one or an earlier one stopped it.
     """
 
     account: str
     local: datetime
     per: str
-    is_omitted: bool = False
-    is_warned: bool = False
-    is_promised: bool = False
+    times: Timetable
+    is_displaced: bool = False
+    is_waived: bool = False
     is_excused: bool = False
     paused_upstream: str | None = None
 
@@ -91,12 +91,13 @@ class Item(NamedTuple):
     is_manual: bool
 
 
-def _is_named_in(warning, local):
-    """Return whether an apply's warning says that this time is left out."""
-    if dates := _LEFT_OUT_DATES.search(warning):
-        return dates[1] <= local.date().isoformat() <= (dates[2] or dates[1])
-    times = _LEFT_OUT_TIMES.search(warning)
-    return bool(times) and datetime.fromisoformat(times[1]) <= local < datetime.fromisoformat(times[2])
+def _keeps_only_the_gap(old, new):
+    """Return whether an edit changes the times of an interval of several days. Date plans check the gap."""
+    return replace(old, start=None) != replace(new, start=None) and not (old.has_periods and new.has_periods)
+
+
+def _dues_of(account, timetable, per, times, **flags):
+    return [Due(account, local, per, replace(timetable, start=None), **flags) for local in times]
 
 
 class Bank:
@@ -109,18 +110,24 @@ class Bank:
         tests: the IDs of the runs that were triggered with other parameters.
         forced: those of the runs that were forced to make up for a failure.
         made_up: those of the failures whose period a forced run has paid since.
+        is_plain: the schedules have no `once`, and `Terms.per` is the period of their trigger.
+        next_runs: is told of each launch.
     """
 
     def __init__(self, now, report):
         self.counts, self._now, self._report = Counter(), now, report
         self.guarded, self.required, self.tests = set(), set(), set()
         self.triggers, self.forced, self.made_up = {}, set(), set()
+        self.is_plain = False
         self._launches, self._dues, self._closed = [], [], []
+        self.next_runs = NextRuns(now, report, self.counts)
+        self._missed = []  # the dues that nobody is owed, such as those of deleted accounts
+        self._repeats = set()  # the dates whose periods `--immediately` said that it repeats
         self._named = {}  # by run ID, the `per` and a date of the period that its trigger named
         self._resolved = []  # the account, `per` and dates of each resolved period, and whether it is done
         self._history = []  # each deployment's time and terms
         self._work_since_s = 0  # since when the names, arguments and `once` have been the same
-        self._live = {}  # by account that is not deleted, the time up to which its dues are known
+        self._known_until = {}  # by account, the time up to which its dues are known
         self._last_terms = {}  # by account, also if it is deleted
         self._deleted_at = {}
         self._per_by_name = {}
@@ -180,8 +187,11 @@ class Bank:
             self.counts["periods taken"] += 1
             launch.per = per
             period = period_of(per, launch.day)
+            is_announced = any(period_of(per, day) == period for day in self._repeats)
             for other in earlier:
-                if period_of(per, other.day) == period:
+                if period_of(per, other.day) == period and not (
+                    is_announced or self._are_an_interval_apart(other, launch)
+                ):
                     runs = f"{other.run_id} for {other.day} and {launch.run_id} for {launch.day}"
                     self._report(f"invariant 35: a period was paid by two runs: the {per} of {launch.account}, {runs}")
             self._check_not_closed(launch, per)
@@ -227,7 +237,7 @@ class Bank:
         self._closed.append((item, self._days_of(item), is_done))
         self.counts["items closed by a person"] += 1
 
-    def deployed(self, terms, names, warnings, *, is_same_work):
+    def deployed(self, terms, names, *, is_same_work):
         """Record an accepted apply.
 
         Args:
@@ -240,13 +250,27 @@ class Bank:
         if not is_same_work or is_redeclared:
             self._work_since_s = self._now().timestamp()
         for account, name in names.items():
-            is_forgotten = self._now() - self._deleted_at.pop(account, self._now()) > TOMBSTONE
-            if (old := self._last_terms.get(account)) is not None and not is_forgotten:
-                self._dues += self._omitted(account, old, terms, warnings)
+            absence = self._now() - self._deleted_at.pop(account, self._now())
+            if (old := self._last_terms.get(account)) is not None and absence <= TOMBSTONE:
+                is_new = absence and name not in self._per_by_name
+                if not is_new and absence.days < max(PERIOD_DAYS[each.timetable.unit] for each in (old, terms)):
+                    self._dues += self._displaced(account, old, terms)
                 self._follow_replaced(account, old, terms, is_same_work=is_same_work)
                 self._withdraw_other_periods(account, terms)
-            self._live[account], self._last_terms[account] = self._now(), terms
+            self._known_until[account], self._last_terms[account] = self._now(), terms
             self._per_by_name[name] = terms.per
+
+    def announced(self, runs):
+        """Record the next runs that an apply printed. No other time may launch before them."""
+        self.next_runs.withdraw()
+        self.next_runs.announced(runs)
+
+    def immediately(self, repeats, gaps):
+        """Record the periods that `--immediately` said that it repeats and leaves out. `once` still holds."""
+        self.counts["immediate edits"] += 1
+        self._repeats.update(day for each in repeats for day in each.days if self.is_plain)
+        for due in self._dues:
+            due.is_waived |= due.is_displaced and any(due.local.date() in each.days for each in gaps)
 
     def _follow_replaced(self, account, old, new, *, is_same_work):
         """Note the period that a manual run has paid, for as long as the same work is due only once in it."""
@@ -260,51 +284,46 @@ class Bank:
                     self._replaced[account] = (old.per, period)
                     self.counts["replaced periods that lost `once`"] += 1
 
-    def _omitted(self, account, old, new, warnings):
-        """Yield the occurrences of the old terms whose periods the new ones would serve, had they come earlier."""
-        if new.per is None or account not in self.guarded:
-            return
-        # If `per` is shorter than a trigger's period, a warning is enough.
-        is_declared = all(UNITS.index(new.per) >= UNITS.index(each.timetable.unit) for each in (old, new))
-        is_excused = self._may_have_ended(old) or self._may_have_ended(new)
+    def _displaced(self, account, old, new):
+        """Return the occurrences of the old terms whose periods the new ones would serve, had they come earlier."""
+        passed = [each for each in self._dues if each.account == account and not each.is_displaced]
+        is_replaced = bool(passed) and passed[-1].times.rhythm != old.timetable.rhythm  # before it made a difference
+        if is_replaced or _keeps_only_the_gap(old.timetable, new.timetable):
+            return []
         resumes = period_of(new.unit, next(new.timetable.after(self._now())).date())
         earlier = takewhile(lambda each: period_of(new.unit, each.date()) < resumes, old.timetable.after(self._now()))
-        for local in earlier:
-            if new.timetable.has_date_in(new.unit, period_of(new.unit, local.date())):
-                is_warned = any(_is_named_in(each, local) for each in warnings)
-                yield Due(
-                    account,
-                    local,
-                    new.unit,
-                    is_omitted=True,
-                    is_warned=is_warned,
-                    is_promised=is_declared,
-                    is_excused=is_excused,
-                )
+        times = [each for each in earlier if self._has_time_in(new.timetable, new.unit, each.date())]
+        is_excused = self._may_have_ended(old) or self._may_have_ended(new)
+        return _dues_of(account, old.timetable, new.unit, times, is_displaced=True, is_excused=is_excused)
+
+    def _has_time_in(self, timetable, per, day):
+        """Return whether a trigger is due in a date's period, whatever its `start`. Nothing precedes the creation."""
+        return any(each > self._history[0][0] for each in timetable.times_in(per, period_of(per, day)))
 
     def _withdraw_other_periods(self, account, terms):
         for due in self._dues:
-            if due.account != account or not due.is_omitted or due.local <= self._now():
-                continue
-            coming = terms.timetable.between(self._now(), due.local + timedelta(days=31))
-            # The work has other periods now, or this one has an occurrence again, which is a due of its own.
-            if due.per != terms.unit or any(due.includes(each.date()) for each in coming):
-                due.is_promised = False
+            if due.account == account and due.is_displaced and due.local > self._now():
+                due.is_waived |= not self._has_time_in(terms.timetable, due.per, due.local.date())
 
     def deleted(self, account, waiting):
-        """Record a deletion. A time that an edit omitted is no longer due, unless the account returns before it.
+        """Record a deletion. A time that an edit displaced is no longer due, unless the account returns before it.
 
         Args:
             waiting: its occurrences that wait for a worker or an upstream run. The deletion excuses them.
         """
         self._advance()
         self._closed += [(item, self._days_of(item), False) for item in waiting]
-        self._live.pop(account, None)
         self._deleted_at.setdefault(account, self._now())
 
     def _drop_dues_while_deleted(self):
-        now = self._now()
-        self._dues = [each for each in self._dues if not self._deleted_at.get(each.account, now) < each.local <= now]
+        now, dues, self._dues = self._now(), self._dues, []
+        for due in dues:
+            is_missed = self._deleted_at.get(due.account, now) < due.local <= now
+            (self._missed if is_missed else self._dues).append(due)
+
+    @property
+    def _live(self):
+        return [account for account in self._known_until if account not in self._deleted_at]
 
     def paused(self, accounts, waiting):
         """Record the pause of the first of these accounts. The others follow it. `waiting` is as for a deletion."""
@@ -338,8 +357,8 @@ class Bank:
         return terms.max_runs is not None and self._most_runs() >= terms.max_runs
 
     def _advance(self):
-        self._drop_dues_while_deleted()
         self._add_dues()
+        self._drop_dues_while_deleted()
         # Every account shares the times of the first, and so its end.
         if self._history and (limit := self._history[-1][1].max_runs) is not None:
             since = self._history[-1][0]
@@ -351,24 +370,23 @@ class Bank:
                     due.is_excused = True
 
     def _add_dues(self):
-        for account, since in self._live.items():
+        for account, since in self._known_until.items():
             terms = self._last_terms[account]
-            self._dues += [Due(account, local, terms.unit) for local in terms.timetable.between(since, self._now())]
-            self._live[account] = self._now()
+            self._dues += _dues_of(account, terms.timetable, terms.unit, terms.timetable.between(since, self._now()))
+            if terms.max_runs is not None and terms.timetable.start is not None:  # its skips may use up the limit
+                omitted = replace(terms.timetable, start=None).between(since, min(terms.timetable.start, self._now()))
+                self._missed += _dues_of(account, terms.timetable, terms.unit, omitted)
+            self._known_until[account] = self._now()
 
     def _days_of(self, item):
         """Return the local dates of an item's occurrences."""
         if item.run_id in self._named:
             return {each.day for each in self._launches if each.run_id == item.run_id} or {self._named[item.run_id][1]}
         dues = [] if item.is_manual else [each for each in self._dues if each.account == item.account]
-        occurrences = [each for each in dues if not each.is_omitted and item.first <= each.local <= item.last]
         # An omitted time moves by a second if the new trigger has it too.
-        omitted = [each for each in dues if each.is_omitted and abs((each.local - item.first).total_seconds()) <= 1]
-        # If an edit has given its period an occurrence again, the item has that time by coincidence.
-        served = [each.local.date() for each in dues if not each.is_omitted]
-        omitted = [each for each in omitted if not any(map(each.includes, served))]
-        if occurrences or omitted:
-            return {each.local.date() for each in occurrences or omitted}
+        margin = timedelta(seconds=1)
+        if occurrences := [each for each in dues if item.first - margin <= each.local <= item.last + margin]:
+            return {each.local.date() for each in occurrences}
         # A manual run has the zone of its time. A backfill of a time that was never due has that of any later one.
         zones = [terms.timetable.zone for at, terms in self._history if at <= item.first][-1:]
         if not item.is_manual:
@@ -390,19 +408,29 @@ class Bank:
             elif self._is_covered(due, closed):
                 result = "closed"
             elif self._is_excused(due) and not self._follows_manual_payment(due):
-                result = "paused or beyond max_runs"
-            elif due.is_warned and not due.is_promised:
-                result = "named in a warning"
+                result = "excused"
+            elif due.is_waived or self._is_overtaken(due) or self._is_too_soon(due):
+                result = "waived"
             else:
                 result = "lost"
-                kind = "an omitted period" if due.is_omitted else "a due period"
+                kind = "a displaced period" if due.is_displaced else "a due period"
                 self._report(f"{kind} is not paid, outstanding or closed: {due}")
-            self.counts[f"{'omitted' if due.is_omitted else 'due'} periods: {result}"] += 1
+            self.counts[f"{'displaced' if due.is_displaced else 'due'} periods: {result}"] += 1
         # Skipping everything would pass the checks above.
         for account in self._live:
             last = max((each for each in self._dues if each.account == account), key=lambda each: each.local)
             if not self._is_paid(last):
                 self._report(f"payments do not resume after the last action: {last}")
+
+    def check_omitted(self, items):
+        """Check the items that an edit made outstanding. Only a `start` may do that."""
+        ends = [at for at, _ in self._history[1:]] + [self._now()]
+        starts = [
+            (at, min(terms.timetable.start or at, end)) for (at, terms), end in zip(self._history, ends, strict=True)
+        ]
+        for item in items:
+            if not any(since <= item.last and item.first <= until for since, until in starts):
+                self._report(f"an edit of the times alone has made work outstanding: {item}")
 
     def _is_paid(self, due):
         payments = (each for each in self._launches if each.has_succeeded and not each.is_test)
@@ -410,16 +438,33 @@ class Bank:
         return any(due.includes(each.day) or due.shares_week_with(each) for each in own)
 
     def _is_excused(self, due):
-        """An edit may have given an omitted period another occurrence, which a pause then stopped."""
-        excused = (each for each in self._dues if each.account == due.account and each.is_excused)
-        return any(each is due or (due.is_omitted and due.includes(each.local.date())) for each in excused)
+        """A period stays excused if its time was stopped, whichever time an edit gave it before or afterwards."""
+        stopped = (*self._missed, *(each for each in self._dues if each.is_excused))
+        own = (each for each in stopped if each.account == due.account and due.includes(each.local.date()))
+        return any(each is due or due.is_displaced or each.times != due.times for each in own)
+
+    def _is_overtaken(self, due):
+        """Return whether a later date had already fallen due in another zone. Dates never go back."""
+        earlier = (
+            each for each in (*self._dues, *self._missed) if each.account == due.account and each.local < due.local
+        )
+        return any(each.local.date() > due.local.date() and not each.is_displaced for each in earlier)
+
+    def _is_too_soon(self, due):
+        """Return whether less than half an interval has passed since a time of another trigger."""
+        others = (each for each in (*self._dues, *self._missed) if _keeps_only_the_gap(each.times, due.times))
+        return any(timedelta(0) < due.local - each.local < HALF_A_WEEK for each in others)
+
+    def _are_an_interval_apart(self, first, second):
+        has_interval = any(not terms.timetable.has_periods for _, terms in self._history)
+        return self.is_plain and has_interval and abs(second.day - first.day) >= HALF_A_WEEK - timedelta(days=1)
 
     def _follows_manual_payment(self, due):
         """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""
         manual = (each for each in self._launches if each.is_manual and each.has_succeeded and not each.is_test)
         upstream = (each for each in manual if each.account == due.paused_upstream and each.per == due.per)
         followed = (each for each in upstream if due.account not in each.deleted_accounts)
-        return not due.is_omitted and any(due.includes(each.day) for each in followed)
+        return not due.is_displaced and any(due.includes(each.day) for each in followed)
 
     def _is_covered(self, due, items):
         own = (days for item, days in items if item.account == due.account and item.run_id not in self.tests)

@@ -86,20 +86,17 @@ class CommandLineScenario(Deployment):
         """Run a command, and keep those that it prints."""
         outcome = await self._cli.command(*words)
         self.cluster.pulse_at_next_deadline()
-        for line in _COMMAND.findall(self._heeded("\n".join((*outcome.output, str(outcome.error))))):
+        for line in _COMMAND.findall("\n".join((*outcome.output, str(outcome.error)))):
             if _OVERRIDES.isdisjoint(line.split()):
                 self._advice[line.strip()] = None
         self.oracle.counts[f"{words[0]}: {'accepted' if outcome.succeeded else 'refused'}"] += 1
         return outcome
 
-    def _heeded(self, text):
-        """Return the part of an output whose commands the operator may paste."""
-        return text
-
-    async def _apply(self, tables, *, prunes=True, preamble=""):
+    async def _apply(self, tables, *, prunes=True, is_immediate=False, preamble=""):
         path = self.home / "schedules.toml"
         path.write_text(preamble + toml_file([*tables, UNRELATED]))
-        return await self._command("apply", "-f", path, *self.source_options, *["--prune", "--yes"] * prunes)
+        options = [*self.source_options, *["--prune", "--yes"] * prunes, *["--immediately"] * is_immediate]
+        return await self._command("apply", "-f", path, *options)
 
     def _last_hours(self, hours):
         return "--from", timestamp(self.cluster.now_s() - hours * HOUR_S), "--to", timestamp(self.cluster.now_s())

@@ -32,7 +32,7 @@ SHAPE_ODDS = {
 }
 RENAMES = ("declared", "pruned", "forgotten")
 """The old name is in `renamed_from`, is only pruned, or is left as it is."""
-_PLAIN_EDITS = {"day", "hour", "zone", "timeout", "version", "rename", "start_in_hours"}
+_PLAIN_EDITS = {"day", "hour", "zone", "timeout", "version", "rename", "start_in_hours", "is_immediate"}
 _ACCOUNTS = ("payment", "payment", "payment", "load", "receipt")
 _FAILURE_MADE_UP_FOR = (("make_up",), ("read_advice",), ("paste",), ("end_next", "payment", "failed"))
 """Its last step causes the failure that the next burst may make up for."""
@@ -114,6 +114,7 @@ def _draw_edit(random, rhythm):
         (0.1, {"per": other_per}),
         (0.1, {"removes_once": True}),
         (0.1, {"further_runs": random.randrange(4)}),
+        (0.06, {"is_immediate": True}),
     )
     for odds, keys in extras:
         if random.random() < odds:
@@ -127,6 +128,7 @@ def _draw_steps(random, rhythm):
     backfill = ("backfill", account, random.randint(1, 3 * PERIOD_HOURS[rhythm]), random.random() < 0.7)
     choices = (
         (8, [edit]),
+        (4, [("edit", _draw_times(random, random.randint(1, 3)))]),
         (2, [("roll_back",)]),
         (1, [("delete", account), edit]),
         (1, [("prune",), edit]),

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from itertools import count
 
+from tests.explore.simulate import announcements
 from tests.explore.simulate.careless.bank import Bank, Item, Terms
 from tests.explore.simulate.careless.command_line import CommandLineScenario
 from tests.explore.simulate.careless.named_periods import NamedPeriods
@@ -18,7 +19,7 @@ from tests.explore.simulate.careless.worker import SLOW_S
 from tests.explore.simulate.operations.scenario import NAMESPACE
 
 _TIMES = {"rhythm", "day", "hour", "zone"}
-_PAID_AT_A_NEW_TIME = re.compile(r"(?i)a scheduled run succeeded.*times changed.*(\n +fencepost backfill.*)?")
+_CAUSED_BY_EDITS = {"retimed", "earlier_definition", "period_omitted"}
 MAX_ATTESTATION_DAYS = 30
 """After a restore, an attestation waits until every worker could have polled, which takes days here."""
 
@@ -47,7 +48,9 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
     async def _finish(self):
         if self._releases:
             await self._calm_down()
-            self.oracle.check(list(map(_item_of, await self.cluster.list_runs(outstanding="true"))))
+            rows = await self.cluster.list_runs(outstanding="true")
+            self.oracle.check(list(map(_item_of, rows)))
+            self.oracle.check_omitted(_item_of(row) for row in rows if row["reason"] in _CAUSED_BY_EDITS)
         for task in self._tasks:
             task.cancel()
 
@@ -70,46 +73,56 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
         period_s = PERIOD_HOURS[self._releases[-1].terms.unit] * HOUR_S
         await asyncio.sleep((resumes - self._now()).total_seconds() + 1.2 * period_s + 72 * HOUR_S + 600)
 
-    async def _deploy(self, release, *, prunes=True):
+    async def _deploy(self, release, *, prunes=True, is_immediate=False):
         if release.is_plain:
-            release, outcome = await self._apply_as_advised(release)
+            (release, _, is_immediate), outcome = await self._apply_as_advised(release, is_immediate=is_immediate)
         else:
-            outcome = await self._apply(release.tables(), prunes=prunes)
+            outcome = await self._apply(release.tables(), prunes=prunes, is_immediate=is_immediate)
         if outcome.succeeded:
             is_same_work = all(
                 (each.names, each.version) == (release.names, release.version) for each in self._releases[-1:]
             )
             self._releases.append(release)
             self._has_deleted = False
-            self.oracle.deployed(release.terms, release.names, outcome.warnings, is_same_work=is_same_work)
+            self.oracle.deployed(release.terms, release.names, is_same_work=is_same_work)
+            announcement = announcements.read(outcome.value)
+            self.oracle.announced(announcement.runs)
+            if is_immediate:
+                self.oracle.immediately(announcement.repeats, announcement.gaps)
             if self._was_paused and not self._is_paused:  # a schedule that was pruned in a pause returns paused
                 await self.do_resume(catches_up=False)
         return outcome.succeeded
 
-    async def _apply_as_advised(self, release):
-        """Apply without options, and follow each refusal's advice. Return the last release, and its outcome."""
+    async def _apply_as_advised(self, release, *, is_immediate):
+        """Apply without `--prune`, and follow each refusal's advice. Return the last `Remedy`, and its outcome."""
         # Nothing links a new name to a deleted schedule, or to a paused one with other arguments, so no refusal would
         # ask whether it was renamed.
         if self._has_deleted or (self._is_paused and release.version != self._releases[-1].version):
             release = replace(release, former_names=self._former_names(release))
-        remedy = first = Remedy(release)
-        outcome = await self._apply(release.tables(), prunes=False)
-        while not outcome.succeeded:
+        remedy = first = Remedy(release, is_immediate=is_immediate)
+        while not (outcome := await self._apply_remedy(remedy)).succeeded:
             advised = remedy.advised_by(str(outcome.error), self._former_names(release))
             if advised == remedy:
                 self.report(f"a refusal names no fix that is left to try: {outcome.error}")
-                return release, outcome
+                return remedy, outcome
             remedy = advised
             self.oracle.counts["remedies"] += 1
-            outcome = await self._apply(remedy.release.tables(), prunes=remedy.prunes)
-        if remedy != first and not (again := await self._apply(remedy.release.tables(), prunes=False)).succeeded:
+        if remedy != first and not (again := await self._apply_remedy(Remedy(remedy.release))).succeeded:
             self.report(f"a deployment is refused again after its remedy: {again.error}")
-        return remedy.release, outcome
+        return remedy, outcome
+
+    async def _apply_remedy(self, remedy):
+        return await self._apply(remedy.release.tables(), prunes=remedy.prunes, is_immediate=remedy.is_immediate)
 
     def _former_names(self, release):
         """Return the deployed name of each account that a release renames."""
         deployed = self._releases[-1].names if self._releases else {}
         return {account: name for account, name in deployed.items() if name != release.names[account]}
+
+    async def _command(self, *words):
+        if words[0] in {"backfill", "rerun", "trigger", "enable"}:  # these ask for runs that no apply has printed
+            self.oracle.next_runs.withdraw()
+        return await super()._command(*words)
 
     def _name_of(self, account):
         names = self._releases[-1].names
@@ -121,6 +134,7 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
         if release.is_plain:
             self.source_options = ()
         self.oracle.guarded, self.oracle.required = release.guarded, release.required
+        self.oracle.is_plain = release.is_plain
         assert await self._deploy(release)
 
     async def do_adopt(self, times):
@@ -143,7 +157,7 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
         account, how = edit.get("rename", (None, None))
         if account in release.names and may_rename:
             release = release.renamed(account, f"{account}-{next(self._numbers)}", is_declared=how == "declared")
-        await self._deploy(release, prunes=how != "forgotten")
+        await self._deploy(release, prunes=how != "forgotten", is_immediate=edit.get("is_immediate", False))
 
     async def do_roll_back(self):
         # The guarantee does not cover a file from before the adoption of `once`.
@@ -261,10 +275,6 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
     async def do_backfill(self, account, hours, includes_skipped):
         options = ["--include-skipped"] * includes_skipped
         await self._command("backfill", self._name_of(account), *self._last_hours(hours), *options)
-
-    def _heeded(self, text):
-        # Without `once`, only this caution keeps a backfill from repeating the period that a new time has paid.
-        return _PAID_AT_A_NEW_TIME.sub("", text) if self._releases and self._releases[-1].is_plain else text
 
     async def do_paste(self):
         if self._releases[-1].is_plain:  # without `once`, nothing keeps a manual run from repeating a period

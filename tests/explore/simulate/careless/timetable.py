@@ -37,6 +37,11 @@ class Timetable:
         return "day" if self.rhythm == "weekday" else self.rhythm
 
     @property
+    def has_periods(self):
+        """An interval of several days has none."""
+        return self._interval_days != 7
+
+    @property
     def _interval_days(self):
         return {"day": 1, "week": 7}.get(self.rhythm) if self.is_interval else None
 
@@ -65,10 +70,10 @@ class Timetable:
     def between(self, since, until):
         return list(takewhile(lambda local: local <= until, self.after(since)))
 
-    def has_date_in(self, per, period):
-        """Return whether it is regularly due in a period, whatever its `start`."""
+    def times_in(self, per, period):
+        """Return its times in a period, whatever its `start`."""
         days = takewhile(lambda day: period_of(per, day) == period, (period + timedelta(days=n) for n in count()))
-        return any(self._time_on(day) is not None for day in days)
+        return list(filter(None, map(self._time_on, days)))
 
     def _time_on(self, day):
         weekdays = {"weekday": range(1, 6), "week": [(self.day - 1) % 7 + 1]}.get(self.rhythm, range(1, 8))

@@ -1,12 +1,13 @@
 """A scripted worker that takes every launch to the bank. It has no ledger that could hide a repeat."""
 
 import asyncio
-from datetime import datetime, timedelta, timezone
+from datetime import datetime
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
 from fencepost.worker.protocol import Accept, PollReply
 from tests.explore.simulate.careless.bank import Launch
+from tests.explore.simulate.dates.scenario import local_time_of
 from tests.support.runner import FakeWorker
 
 SLOTS = 50
@@ -14,10 +15,6 @@ SLOW_S = 30 * 3_600
 RETRY_S = 0.02
 NO_ANSWER = (AssertionError, Problem, NotApplied, OutcomeUnknown)
 """The scripted client asserts that it reached the owner."""
-
-
-def local_time_of(claim):
-    return datetime.fromisoformat(claim.scheduled_for).astimezone(timezone(timedelta(seconds=claim.utc_offset_s)))
 
 
 class Worker:
@@ -83,6 +80,7 @@ class Worker:
         launch = Launch(account, run_id, day, is_test, self._cluster.now_s(), self._bank.triggers.get(run_id))
         if is_test:
             self._note("  as a test")
+        self._bank.next_runs.launched(datetime.fromisoformat(claim.scheduled_for))
         self._bank.launched(claim.schedule, launch)
         return launch
 

@@ -1,77 +1,137 @@
-"""Counts payments by the local dates that the jobs receive. It imports no product code and reads no tables."""
+"""Counts payments by the local dates that the jobs receive. It imports no product code, and computes no cutover."""
 
 from collections import Counter
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
 from typing import NamedTuple
 
+from tests.explore.simulate.careless.timetable import period_of
+from tests.explore.simulate.dates.times import periods_between
+from tests.explore.simulate.next_runs import NextRuns
+
 PAYMENT = "payment"
+WEEK = timedelta(days=7)
 
 
 class Launch(NamedTuple):
     name: str
+    local: datetime
     started_s: float
-
-
-def local_time(at, utc_offset_s):
-    return datetime.fromisoformat(at).astimezone(timezone(timedelta(seconds=utc_offset_s)))
 
 
 class Oracle:
     """A bank that books each payment under the first date of its day, week or month.
 
     Attributes:
-        unit: "day", "week" or "month".
+        files: the `Times` of each accepted file.
+        next_runs: is told of each launch of the payment.
     """
 
-    def __init__(self, now_s, report):
-        self.counts, self._now_s, self._report = Counter(), now_s, report
-        self.unit = None
-        self.paid = Counter()
+    def __init__(self, now, report):
+        self.counts, self._now, self._report = Counter(), now, report
+        self.files, self.paid = [], Counter()
+        self.next_runs = NextRuns(now, report, self.counts)
         self._launches = []
-        self._announced_repeats = []
-        self._announced_losses = set()
+        self._repeats, self._gaps = Counter(), set()  # the periods that `--immediately` printed
+        self._stretches = set()  # of time that a `start` left out, or that a restore lost
 
     def launches(self):
         return self._launches
 
-    def period_of(self, local):
-        day = local.date()
-        return {"day": day, "week": day - timedelta(days=day.weekday()), "month": day.replace(day=1)}[self.unit]
+    def _period_of(self, local):
+        return period_of(self.files[-1].unit, local.date())
+
+    @property
+    def _has_periods(self):
+        """An interval of several days has none."""
+        return not (self.files[-1].has_origin and self.files[-1].unit == "week")
+
+    def periods_of(self, first, last):
+        """Return the periods in which any accepted file has a time from one moment to another."""
+        return {self._period_of(local) for times in self.files for local in times.between(first, last)}
 
     def launched(self, name, local):
         if name.startswith(PAYMENT):
-            period = self.period_of(local)
-            is_announced = any(first <= local < until for first, until in self._announced_repeats)
-            if self.paid[period] and not is_announced:
-                self._report(f"the {self.unit} of {period} was paid twice, the second time for {local.isoformat()}")
-            self.counts["repeated periods" if self.paid[period] else "paid periods"] += 1
-            self.paid[period] += 1
-        self._launches.append(Launch(name, self._now_s()))
+            self._paid(local)
+        self._launches.append(Launch(name, local, self._now().timestamp()))
         return self._launches[-1]
+
+    def _paid(self, local):
+        period = self._period_of(local)
+        if self._has_periods and self.paid[period] > self._repeats[period]:
+            self._report(f"the {self.files[-1].unit} of {period} was paid twice, the second time for {local}")
+        if all(times.time_in(period).isoformat() != local.isoformat() for times in self.files):
+            self._report(f"a job received a local time that no file has: {local}")
+        self.counts["repeated periods" if self.paid[period] else "paid periods"] += 1
+        self.paid[period] += 1
+        self.next_runs.launched(local.astimezone(UTC))
 
     def finished(self, launch, outcome):
         assert outcome == "succeeded", launch
 
-    def may_repeat(self, first, until):
-        """Record that an apply has warned of the occurrences from `first` until before `until`, in vain."""
-        self._announced_repeats.append((first, until))
+    def announced(self, runs):
+        """Record the next runs that an apply printed. A former time may stay only if the new one has passed."""
+        self.next_runs.announced(runs)
+        new = self.files[-1]
+        if len(runs) != 2:
+            self._report(f"an apply did not print two runs: {runs}")
+        for at in (each for each in runs if not new.between(each, each)):
+            self.counts["former times that were printed"] += 1
+            if self._has_periods and all(new.time_in(period) > self._now() for period in self.periods_of(at, at)):
+                self._report(f"a former time stays, although the new time of its period is still to come: {at}")
 
-    def may_lose(self, first, until):
-        """Record that an apply has warned of the periods from that of `first` until before that of `until`."""
-        self._announced_losses.update(self._periods(self.period_of(first), self.period_of(until)))
+    def forced(self, repeats, gaps):
+        """Record the periods that `--immediately` said that it repeats and leaves out."""
+        unit = self.files[-1].unit
+        self._repeats.update(period_of(unit, each.days[0]) for each in repeats)
+        self._gaps.update(period_of(unit, each.days[0]) for each in gaps)
 
-    def check(self, until, outstanding):
-        """Account for the periods from the first payment until before that of `until`, given local times."""
+    def disturbed(self, first, last):
+        """Record a stretch that a `start` leaves out, or that a restore loses. Only its periods may page."""
+        self._stretches.add((first, last))
+
+    @property
+    def _disturbed(self):
+        """A file that comes after a restore counts too, because the cluster cannot know what it lost."""
+        return {period for stretch in self._stretches for period in self.periods_of(*stretch)}
+
+    def check_outstanding(self, spans):
+        """Check the first and last time of each outstanding item."""
+        for first, last in spans:
+            self.counts["outstanding items"] += 1
+            if not self.periods_of(first, last) & (self._disturbed | self._gaps):
+                self._report(f"an edit of the times alone has made work outstanding: {first}")
+
+    def check(self, until, spans, *, is_required):
+        """Account for the periods from the first payment until before that of `until`, given the outstanding items."""
+        self.next_runs.expire()
+        self.check_outstanding(spans)
         if not self.paid:
             self._report("nothing was paid")
             return
-        explained = self._announced_losses | set(map(self.period_of, outstanding))
-        for period in self._periods(min(self.paid), self.period_of(until)):
-            if period not in self.paid:
-                self.counts["lost periods"] += 1
-                if period not in explained:
-                    self._report(f"the {self.unit} of {period} is neither paid nor outstanding")
+        listed = {period for span in spans for period in self.periods_of(*span)}
+        explained = self._gaps | (listed if is_required else self._disturbed)
+        if self._has_periods:
+            self._check_periods(until, explained)
+        else:
+            self._check_gaps(until, explained)
+        last = max(each.local for each in self._launches if each.name.startswith(PAYMENT))
+        if not self.files[-1].between(last, last):
+            self._report(f"the last payment does not have the time of the last file: {last}")
 
-    def _periods(self, first, until):
-        days = (datetime.fromordinal(ordinal) for ordinal in range(first.toordinal(), until.toordinal()))
-        return sorted(set(map(self.period_of, days)))
+    def _check_periods(self, until, explained):
+        unit = self.files[-1].unit
+        for period in periods_between(unit, min(self.paid), until.date())[:-1]:
+            if period not in self.paid:
+                self.counts["unpaid periods"] += 1
+                if period not in explained:
+                    self._report(f"the {unit} of {period} is neither paid nor outstanding")
+
+    def _check_gaps(self, until, explained):
+        times = sorted(each.local for each in self._launches if each.name.startswith(PAYMENT))
+        for at, following in pairwise([*times, max(until, times[-1] + WEEK)]):
+            weeks = set(periods_between("week", at.date(), following.date()))
+            if following - at < WEEK / 2 and not any(self._repeats[each] for each in weeks):
+                self._report(f"a week was paid twice, for {at} and {following}")
+            if following - at > 1.5 * WEEK and not weeks & explained:
+                self._report(f"the weeks from {at} until {following} are neither paid nor outstanding")

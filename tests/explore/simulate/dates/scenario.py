@@ -1,233 +1,273 @@
-"""Runs a date plan with a scripted worker. Its operator never uses `strict`, and either follows all advice or none."""
+"""Runs a date plan with a scripted worker. Its operator uses neither `strict` nor `force`, and follows each refusal."""
 
 import asyncio
-import re
 import shlex
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
-from zoneinfo import ZoneInfo
+from datetime import UTC, datetime, timedelta, timezone
+from typing import NamedTuple
 
-from tests.explore.simulate.dates.oracle import PAYMENT, Oracle, local_time
-from tests.explore.simulate.dates.plans import DAY_S, PERIOD_DAYS
+from tests.explore.simulate import announcements
+from tests.explore.simulate.careless.timetable import period_of
+from tests.explore.simulate.dates.oracle import PAYMENT, Oracle
+from tests.explore.simulate.dates.plans import DAY_S
+from tests.explore.simulate.dates.times import PERIOD_DAYS, Times
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import TIMING, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
-from tests.explore.simulate.operations.timetable import timestamp
 from tests.support.item_commands import unmarked_command_of
 
-_COMMAND = re.compile(r"`fencepost ((?:backfill|rerun|trigger) [^`]+)`")
-_POSSIBLE_RUN = re.compile(r"ran or may have run at (\S+Z)")
-_START = re.compile(r'start = "([^"]+)"')
+LOAD = "load"
+_IDLE_PERIOD = "gets no run at"
+_OVERDUE_AT = "is in the past, so it is due immediately"
 
 
-def _schedule(name, program, **settings):
-    return {"namespace": NAMESPACE, "name": name, "command": {"argv": ["work", "1", program]}, **settings}
+def local_time_of(claim):
+    return datetime.fromisoformat(claim.scheduled_for).astimezone(timezone(timedelta(seconds=claim.utc_offset_s)))
+
+
+def _span_of(row):
+    return tuple(
+        map(datetime.fromisoformat, (row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]))
+    )
+
+
+class File(NamedTuple):
+    """One version of the schedule file.
+
+    Attributes:
+        times: those of the payment, or of the load that it follows.
+        load_times: those of a load that the payment no longer follows.
+        renames: how often the first schedule was renamed.
+    """
+
+    times: Times
+    load_times: Times | None = None
+    start: datetime | None = None
+    timeout: str = "1h"
+    renames: int = 0
 
 
 class DatedWorker(Worker):
     poll_s = DAY_S
 
     def _launched(self, claim):
-        return self._oracle.launched(claim.schedule, local_time(claim.scheduled_for, claim.utc_offset_s))
+        return self._oracle.launched(claim.schedule, local_time_of(claim))
 
 
 class DateScenario(Deployment):
-    """The first schedule of the chain has the calendar."""
-
     # A plan lasts up to a year, so an idle day must cost only a few turns.
     timing = replace(TIMING, pulse_s=DAY_S / 2, stalled_s=9 * DAY_S, poll_s=DAY_S, contact_s=9 * DAY_S, sweep_s=DAY_S)
     watches_idle_slots = False
 
-    def _create_oracle(self):
-        return Oracle(self.cluster.now_s, self.report)
-
-    async def _set_up(self):
-        self._working = asyncio.create_task(DatedWorker(self.cluster, self.oracle, self.note).run())
-        self._start = self._root = None
-        self._zones, self._omitting_zones = [], {}
-
-    async def _finish(self):
-        if self._root is not None:  # a shrunk plan may lack its first step
-            period_s = PERIOD_DAYS[self.oracle.unit] * DAY_S
-            await asyncio.sleep(max(0, self._start_s() - self.cluster.now_s()) + 2 * period_s + 3 * DAY_S)
-            await self._settle_outstanding()
-            await asyncio.sleep(60)
-            rows = await self.cluster.list_runs(outstanding="true")
-            if self._shape["follows_advice"] and rows:
-                self.report(f"work is outstanding although the advice was followed: {rows}")
-            omitted = {
-                row["scheduled_for"] for row in await self.cluster.list_runs() if row["reason"] == "period_omitted"
-            }
-            outstanding = [local for row in rows for local in self._local_times_of(row, omitted)]
-            self.oracle.check(self._now() - timedelta(days=2), outstanding)
-        self._working.cancel()
-
     def _now(self):
         return datetime.fromtimestamp(self.cluster.now_s(), UTC)
 
-    def _start_s(self):
-        return 0 if self._start is None else datetime.fromisoformat(self._start).timestamp()
+    def _create_oracle(self):
+        return Oracle(self._now, self.report)
 
-    def _local_times_of(self, row, omitted):
-        """Return the ends of a skipped range in the zone that their jobs would receive."""
-        for text in {row["scheduled_for"], row.get("scheduled_until") or row["scheduled_for"]}:
-            at = datetime.fromisoformat(text)
-            if text in omitted:  # it has the zone from before the edit that left it out, and so has its dependant
-                yield at.astimezone(self._omitting_zones[max(first for first in self._omitting_zones if first <= at)])
-            else:
-                yield at.astimezone(next(zone for since, zone in reversed(self._zones) if since < at))
+    async def _set_up(self):
+        self._file = self._previous_times = self._applied_at = None
+        self._has_had_start = False
+        self._start_worker()
 
-    def _trigger(self):
-        day, hour, zone = (self._times[key] for key in ("day", "hour", "zone"))
-        unit = self.oracle.unit
-        if self._shape["has_origin"]:
-            # An interval follows no clock change, which could move a time near midnight to another date.
-            origin = datetime(2026, 6, day or 1, min(max(hour, 2), 21), tzinfo=ZoneInfo(zone))  # 1 June is a Monday
-            return {"every": f"{PERIOD_DAYS[unit]}d", "origin": origin.isoformat(), "timezone": zone}
-        days = {"day": "* * *", "week": f"* * {day}", "month": f"{day} * *"}[unit]
-        return {"cron": f"0 {hour} {days}", "timezone": zone}
+    def _start_worker(self):
+        self._working = asyncio.create_task(DatedWorker(self.cluster, self.oracle, self.note).run())
 
-    def _body(self, *dependants):
-        start = {} if self._start is None else {"start": self._start}
-        return {"schedules": [self._root | self._trigger() | start, *dependants]}
+    async def _act(self, kind, *args):
+        if self._file is not None or kind == "define":  # a shrunk plan may lack its first step
+            await super()._act(kind, *args)
 
-    async def _apply(self, *dependants):
-        return await self._require("apply", self._body(*dependants))
+    async def _finish(self):
+        if self._file is not None:
+            last = max(self._now(), self._file.start or self._now(), *(each.local for each in self.oracle.launches()))
+            await self._wait(
+                (last - self._now()).total_seconds() + (2 * PERIOD_DAYS[self._file.times.unit] + 4) * DAY_S
+            )
+            await self._settle_outstanding()
+            spans = list(map(_span_of, await self.cluster.list_runs(outstanding="true")))
+            self.oracle.check(self._now() - timedelta(days=2), spans, is_required=self._shape["is_required"])
+        self._working.cancel()
 
-    async def _apply_edit(self):
-        """Apply the edit. If it is refused, set the advised `start`, or force it if the operator ignores advice."""
-        accepted, reply = await self._post("apply", self._body())
-        if accepted:
-            return reply
-        assert reply["code"] == "unsafe_edit", reply
-        self.oracle.counts["refused edits"] += 1
-        if not self._shape["follows_advice"]:
-            return await self._require("apply", self._body(), force="true")
-        self._start = max(_START.findall(reply["detail"]))
-        self.oracle.counts["advised starts"] += 1
-        reply = await self._apply()
-        self._require_no_gap(reply)
-        return reply
-
-    def _require_no_gap(self, reply):
-        for caution in reply.get("cautions", ()):
-            if caution["kind"] in {"skipped_period", "omitted_period"}:
-                self.report(f"the advised start leaves a period out: {caution}")
-
-    async def do_define(self, unit, times, shape):
-        self.oracle.unit, self._times, self._shape = unit, times, shape
-        retention = "1h" if shape["is_pruned"] else "400d"
-        payment = _schedule(PAYMENT, PAYMENT, idempotent=False, required=shape["is_required"], retention=retention)
-        self._root = _schedule("load", "load", required=False, retention=retention) if shape["has_load"] else payment
-        self._zones.append((self._now(), ZoneInfo(times["zone"])))
-        await self._apply(*[payment | {"after": "load"}] * shape["has_load"])
-
-    async def do_edit(self, edit):
-        if self._root is None:
-            return
-        await self._settle_outstanding()
-        self._times = {key: edit.get(key, value) for key, value in self._times.items()}
-        self._zones.append((self._now(), ZoneInfo(self._times["zone"])))
-        if "timeout" in edit:
-            self._root |= {"command": self._root["command"] | {"timeout": edit["timeout"]}}
-        if edit.get("is_renamed"):
-            self._root |= {"name": f"{self._root['name']}-x", "renamed_from": self._root["name"]}
-        self._start = None
-        if "start_in_days" in edit:
-            self._start = timestamp(self.cluster.now_s() + edit["start_in_days"] * DAY_S)
-        reply = await self._apply_edit()
-        for caution in reply.get("cautions", ()):
-            self.oracle.counts[f"{caution['kind']} cautions"] += 1
-            self._note_unrepaired(caution)
-        if self._shape["follows_advice"]:
-            await self._follow(reply.get("warnings", ()))
-
-    def _note_unrepaired(self, caution):
-        """Tell the oracle of a warning that the operator ignores, or for which no command exists."""
-        is_ignored = not self._shape["follows_advice"]
-        old_time, new_time = (datetime.fromisoformat(caution[key]) for key in ("old_time", "new_time"))
-        (_, old_zone), (_, new_zone) = self._zones[-2:]
-        if caution["kind"] == "omitted_period":
-            self._omitting_zones[old_time] = old_zone
-        is_delay = caution["kind"] == "skipped_period" and "start" in caution
-        if caution["kind"] == "skipped_date" or is_delay or (caution["kind"] == "skipped_period" and is_ignored):
-            self.oracle.may_lose(old_time.astimezone(old_zone), new_time.astimezone(new_zone))
-        # Within one zone, a cron expression's repeat is skipped and needs no attention.
-        has_moved = len({zone for _, zone in self._zones}) > 1 or self._shape["has_origin"]
-        if caution["kind"] == "repeated_period" and is_ignored and has_moved:
-            self.oracle.may_repeat(new_time, datetime.fromisoformat(caution["start"]))
-
-    async def _follow(self, warnings):
-        text = " ".join(warnings)
-        if starts := _START.findall(text):
-            self._start = max(starts)
-            self.oracle.counts["advised starts"] += 1
-            reply = await self._apply()
-            if self._rests_on_pruned_history(text):
-                for caution in reply.get("cautions", ()):
-                    self._note_unrepaired(caution)
-            else:
-                self._require_no_gap(reply)
-        for command in _COMMAND.findall(text):
-            await self._paste(command)
-
-    def _rests_on_pruned_history(self, warning):
-        """Return whether a repeat is only assumed. Its advice may then leave a period out, with a warning of its own."""
-        assumed_s = [datetime.fromisoformat(at).timestamp() for at in _POSSIBLE_RUN.findall(warning)]
-        launched_s = [each.started_s for each in self.oracle.launches()]
-        is_false = any(all(abs(at_s - each) > 60 for each in launched_s) for at_s in assumed_s)
-        return self._shape["is_pruned"] and is_false
-
-    async def _settle_outstanding(self):
-        """Run the command in each item's text or action, or else resolve it."""
-        while self._shape["follows_advice"] and (rows := await self.cluster.list_runs(outstanding="true")):
-            rows.sort(key=lambda row: row["reason"] == "not_succeeded")  # its note refers to the upstream's item
-            item = rows[0]["outstanding"]
-            commands = _COMMAND.findall(item.get("note") or "") or filter(None, [unmarked_command_of(item)])
-            # An occurrence that was left out and then pruned has no command, but a note that refers to `--force`.
-            last_resort = re.sub(r"resolve (.*) --done .*", r"backfill \1 --force", item["resolve_command"])
-            await self._paste(next(iter(commands), last_resort).removeprefix("fencepost "))
-            await self._let_work_finish()
-            if rows[0] in await self.cluster.list_runs(outstanding="true"):
-                self.report(f"its advice does not settle {rows[0]}")
-                return
-
-    async def _let_work_finish(self):
+    async def _wait(self, duration_s):
         """The worker needs the lock that every action holds."""
         is_held = self.cluster.acting.locked()
         if is_held:
             self.cluster.acting.release()
-        await asyncio.sleep(30)
+        await asyncio.sleep(duration_s)
         if is_held:
             await self.cluster.acting.acquire()
 
-    async def _paste(self, command):
-        verb, name, *words = shlex.split(command)
-        body = {"namespace": NAMESPACE, "name": name.partition("/")[2]}
-        for flag, key in {"--from": "from", "--to": "to", "--as-of": "mark"}.items():
-            if flag in words:
-                body[key] = words[words.index(flag) + 1]
-        if verb == "backfill":
-            if datetime.fromisoformat(body["to"]) > self._now():
-                return  # its alert will have the command again
-            body |= {"force": "--force" in words, "include_skipped": "--include-skipped" in words}
-        self.oracle.counts[f"pasted {verb}s"] += 1
-        warnings = []
-        if verb == "rerun":
-            await self._require("rerun", {"run_id": name, **{key: body[key] for key in body.keys() & {"mark"}}})
-        elif verb == "resolve":
-            body["outcome"] = "not_needed"
-            status, reply = await self.cluster.post("/v1/resolve/range", body, because="paid")
-            assert status == 200, reply
+    # Deployments.
+
+    def _schedule(self, file, program, **settings):
+        table = {"namespace": NAMESPACE, "name": program, "retention": "1h" if self._shape["is_pruned"] else "900d"}
+        table["command"] = {"argv": ["work", "1", program], "timeout": file.timeout}
+        if file.renames and program == (LOAD if self._shape["has_load"] else PAYMENT):
+            table |= {"name": program + "-x" * file.renames, "renamed_from": program + "-x" * (file.renames - 1)}
+        return table | settings
+
+    def _body(self, file):
+        trigger = file.times.keys() | ({} if file.start is None else {"start": file.start.isoformat()})
+        declared = {"idempotent": self._shape.get("is_idempotent", False), "required": self._shape["is_required"]}
+        payment = self._schedule(file, PAYMENT, **declared)
+        if not self._shape["has_load"]:
+            return {"schedules": [payment | trigger]}
+        load = self._schedule(file, LOAD, required=False)
+        if file.load_times is None:
+            return {"schedules": [load | trigger, payment | {"after": load["name"]}]}
+        return {"schedules": [load | file.load_times.keys(), payment | trigger]}
+
+    async def _deploy(self, file, *, is_immediate=False):
+        """Apply a file, and return whether it was accepted. After a refusal, do as it says, or give up."""
+        accepted, reply = await self._post("apply", self._body(file), **announcements.query(is_immediate=is_immediate))
+        if not accepted and "finish the upgrade" in reply["detail"] and "just after" not in reply["detail"]:
+            self.do_upgrade()
+            await self._wait(1)
+            return await self._deploy(file)
+        if not accepted and (later := announcements.time_to_apply(reply["detail"])) is not None:
+            self.oracle.counts["edits that were applied later"] += 1
+            if self.cluster.version == self.cluster.latest_version and file.load_times == self._file.load_times:
+                self.report(f"an edit of the times alone has to be applied later: {reply}")
+            await self._wait((later - self._now()).total_seconds() + 60)
+            accepted, reply = await self._post("apply", self._body(file))
+            is_immediate = False
+        if accepted:
+            self._accepted(file, reply, is_immediate=is_immediate)
+            return True
+        self.oracle.counts["refused edits"] += 1
+        has_moved = any(each.zone != file.times.zone for each in self.oracle.files)
+        if is_immediate or not has_moved or "--immediately" not in reply["detail"]:
+            self.report(f"an edit is refused, and no advice is left to follow: {reply}")
+            return False
+        return self._shape["follows_advice"] and await self._deploy(file, is_immediate=True)
+
+    def _accepted(self, file, reply, *, is_immediate):
+        former, oracle = self._file or file, self.oracle
+        self._note_start()
+        self._file, self._applied_at = file, self._now()
+        oracle.files.append(file.times)
+        announcement = announcements.read(reply, "" if file.load_times is None else PAYMENT)
+        if is_immediate:
+            oracle.counts["immediate edits"] += 1
+            oracle.forced(announcement.repeats, announcement.gaps)
+        elif file._replace(times=former.times) == former and file.start is None:
+            expected = (_OVERDUE_AT, *[_IDLE_PERIOD] * self._has_had_start)
+            for warning in (each for each in reply.get("warnings", ()) if not any(text in each for text in expected)):
+                self.report(f"an edit of the times alone got a warning: {warning}")
+        if file.times != former.times:
+            self._previous_times = former.times
+        is_retimed = file.times.keys() != former.times.keys() and file.load_times == former.load_times
+        if announcement.runs or is_retimed:
+            oracle.announced(announcement.runs)
+        elif is_immediate or (file.start, file.load_times) != (former.start, former.load_times):
+            oracle.next_runs.expire()
+
+    def _note_start(self):
+        """Tell the oracle what the current file's `start` has left out so far."""
+        if self._file is not None and self._file.start is not None:
+            self._has_had_start = True
+            self.oracle.disturbed(self._applied_at, min(self._file.start, self._now()))
+
+    def _edited(self, edit):
+        times = self._file.times._replace(**{key: edit[key] for key in edit.keys() & {"day", "hour", "zone"}})
+        start = None
+        if "start_in_days" in edit:
+            start = self._now().replace(microsecond=0) + timedelta(days=edit["start_in_days"])
+        renames = self._file.renames + edit.get("is_renamed", False)
+        return self._file._replace(
+            times=times, start=start, timeout=edit.get("timeout", self._file.timeout), renames=renames
+        )
+
+    async def do_define(self, unit, times, shape):
+        self._shape = shape
+        following = period_of(unit, self._now().date() + timedelta(days=PERIOD_DAYS[unit] + 2))
+        listed_from = following if shape.get("is_listed") else None
+        file = File(Times(unit, **times, has_origin=shape["has_origin"], listed_from=listed_from))
+        self._accepted(file, await self._require("apply", self._body(file)), is_immediate=False)
+
+    async def do_edit(self, edit):
+        await self._settle_outstanding()
+        await self._deploy(self._edited(edit), is_immediate=edit.get("is_immediate", False))
+
+    async def do_roll_back(self):
+        await self._deploy(self._file._replace(times=self._previous_times or self._file.times, start=None))
+
+    async def do_apply_again(self, is_immediate):
+        """Without `--immediately`, the runs that the previous apply printed must still happen."""
+        if is_immediate:
+            await self._deploy(self._file, is_immediate=True)
+            return
+        reply = await self._require("apply", self._body(self._file))
+        if self.plan.version is None and any(each["outcome"] != "unchanged" for each in reply["schedules"]):
+            self.report(f"applying the same file again has changed a schedule: {reply}")  # an upgrade has new defaults
+
+    async def do_toggle_after(self, edit):
+        """Give a payment that follows the load its own times, or let it follow the load again."""
+        file = self._file
+        if not self._shape["has_load"] or file.start is not None:
+            return
+        if file.load_times is None:
+            toggled = self._edited(edit)._replace(load_times=file.times)
         else:
-            reply = await self._require(verb, body)
-            # Retention can delete the history between an apply and its backfill, which then says that it needs force.
-            if any(each["why"] == "pruned" for each in reply.get("left", ())):
-                reply = await self._require(verb, body | {"force": True})
-            if verb == "backfill":
-                warnings = reply.get("warnings", ())
-        await self._let_work_finish()
-        for each in _COMMAND.findall(" ".join(warnings)):
-            await self._paste(each)
-        if verb == "trigger" and self._shape["has_load"] and body["name"] != PAYMENT:
-            await self._paste(f"trigger {NAMESPACE}/{PAYMENT}")
+            toggled = file._replace(times=file.load_times, load_times=None)
+        self.oracle.counts["changes of `after`"] += await self._deploy(toggled)
+
+    # Faults.
+
+    def do_upgrade(self):
+        self.cluster.upgrade()
+
+    async def do_lose_history(self, hours, edit):
+        """Restore a backup as the manual does: frozen, until the current file is applied. The backup lacks `edit`."""
+        image, since = self.cluster.log.db.serialize(), self._now()
+        if edit is not None and self.cluster.version == self.cluster.latest_version:
+            await self._deploy(self._edited(edit)._replace(start=self._file.start))
+        await self._wait(hours * 3_600)
+        self.oracle.next_runs.expire()
+        self.oracle.disturbed(since, self._now())
+        self._working.cancel()
+        self.cluster.restore(image, freeze=True)
+        await self.cluster.start()
+        self._start_worker()
+        self.oracle.counts["restores"] += 1
+        await self._deploy(self._file)
+        await self._require("unfreeze", {})
+
+    async def do_leap_and_rewind(self, days):
+        """Run for a minute with a clock that is ahead, which may pay a period early, and then rewind."""
+        self.oracle.next_runs.expire()
+        for by_s in (days * DAY_S, -days * DAY_S):
+            self.cluster.stop()
+            self.cluster.clock.step_ms += by_s * 1000
+            await self.cluster.start()
+            for _ in range(2):
+                await self._wait(3 * self.timing.clock_steady_s)
+                self.cluster.pulse_in(0)
+        while not (await self._require("clock/rewind", {}))["finished"]:
+            await self._wait(1)
+        await self._wait(30)  # for a new owner
+        self.oracle.counts["rewinds"] += 1
+
+    # Outstanding work.
+
+    async def _settle_outstanding(self):
+        """Check the outstanding items, and paste the command of each that has certainly not run."""
+        self._note_start()
+        rows = await self.cluster.list_runs(outstanding="true")
+        self.oracle.check_outstanding(map(_span_of, rows))
+        for row in rows if self._shape["follows_advice"] else ():
+            command = unmarked_command_of(row["outstanding"])
+            is_still_listed = row in await self.cluster.list_runs(outstanding="true")
+            if command and is_still_listed and not row["outstanding"]["may_have_run"]:
+                await self._paste(command)
+
+    async def _paste(self, command):
+        _, verb, name, *words = shlex.split(command)
+        body = {"run_id": name}
+        if verb == "backfill":
+            body = {"namespace": NAMESPACE, "name": name.partition("/")[2]}
+            body |= {key: words[words.index(f"--{key}") + 1] for key in ("from", "to")}
+            body["include_skipped"] = "--include-skipped" in words
+        self.oracle.counts[f"pasted {verb}s"] += 1
+        await self._require(verb, body)
+        await self._wait(30)

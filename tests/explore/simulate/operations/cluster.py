@@ -39,6 +39,8 @@ class Node(FakeNode):
 class Cluster:
     """One owner at a time. A failover replaces everything but the replicated tables."""
 
+    latest_version = ops.VERSION
+
     def __init__(self, plan, tasks, timing=TIMING, *, trusts_any_outage=True):
         self.clock, self.log = VirtualClock(START_S * 1000, asyncio.get_running_loop()), FakeLog()
         self._timing, self._trusts_any_outage = timing, trusts_any_outage

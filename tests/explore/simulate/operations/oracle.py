@@ -17,7 +17,6 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
 from tests.explore.simulate.operations.timetable import (
-    CRON_STEP_S,
     SHIFT_S,
     TRIGGER_KEYS,
     Timetable,
@@ -238,24 +237,13 @@ class Oracle:
         history.allowed |= created.keys() & intent.timetable.possibly_in(span_s[0] - 1, span_s[1])
 
     def _served_otherwise(self, name, at_s):
-        """Return whether another timetable was active at that time, and launched something near it.
-
-        Launches of the previous period do not count if a retiming left out this period's run, unless they are within a
-        quarter of a period (docs/reference/pruning-and-renaming.md, "Changing the time of a schedule").
-        """
+        """Return whether another timetable was active at that time, and launched something near it."""
         history = self.histories[name]
-        period_start_s = at_s - self._identify(name, at_s) % CRON_STEP_S  # periods follow local time
-        period_end_s = period_start_s + CRON_STEP_S - 1
         for after_s, until_s, timetable in history.served:
             if not after_s < at_s <= until_s or timetable.occurrence_at(at_s) is not None:
                 continue
             near = timetable.possibly_in(at_s - 300, at_s + 300)
-            launches = [each for each in history.launches if each.occurrence in near and not each.backfilled]
-            replaced_s = max(end_s for _, end_s, each in history.served if each is timetable)
-            if timetable.possibly_in(replaced_s, period_end_s):
-                since_s = min(period_start_s, at_s - CRON_STEP_S // 4)
-                launches = [each for each in launches if each.scheduled_s >= since_s]
-            return bool(launches)
+            return any(each.occurrence in near and not each.backfilled for each in history.launches)
         return False
 
     def reran(self, launch, *, force):

@@ -141,10 +141,10 @@ class Scenario:
             self._note(f"VIOLATION {violation}")
             self.violations.append(violation)
 
-    async def _post(self, command, body, *, may_refuse=False):
-        status, reply = await self.cluster.post(f"/v1/{command}", body)
+    async def _post(self, command, body, *, may_refuse=False, **query):
+        status, reply = await self.cluster.post(f"/v1/{command}", body, **query)
         if reply.get("reason") == "stale_plan":  # it raced with pruning, and the refusal says to try again
-            status, reply = await self.cluster.post(f"/v1/{command}", body)
+            status, reply = await self.cluster.post(f"/v1/{command}", body, **query)
         self._note(f"  {command}: {status} {reply}")
         if status < 300:
             self.oracle.counts[f"accepted {command}"] += not body.get("dry_run")
@@ -163,9 +163,10 @@ class Scenario:
     # ---- schedules
 
     async def do_apply(self, name, definition):
-        # The oracle expects every occurrence to run. Other kinds check the repeats that a retiming skips.
+        # The oracle expects new times to begin at once. Other kinds check cutovers.
         body = {"schedules": [{"namespace": NAMESPACE, "name": name, "required": False, **HARMLESS, **definition}]}
-        if reply := await self._post("apply", body, may_refuse=bool({"at", "triggers", "after"} & definition.keys())):
+        may_refuse = bool({"at", "triggers", "after"} & definition.keys())
+        if reply := await self._post("apply", body, may_refuse=may_refuse, immediately="true"):
             self.oracle.applied(name, definition, reply["schedules"][0]["schedule_id"])
 
     async def do_edit(self, name, changes):

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 
 import fencepost
+from tests.explore.simulate import announcements
 from tests.explore.simulate.operations.scenario import STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import interfaces
@@ -149,7 +150,7 @@ class Operator:
             )
             if release.name is not None:
                 self._check_revival(intent, outcome)
-                self._defined(release, is_made_at_run_time=False)
+                await self._defined(release, is_made_at_run_time=False)
             elif not intent.is_made_at_run_time:
                 self._oracle.required.check_stop_is_named(intent, outcome.notes)
                 pruned_s = self._cluster.now_s() if intent.is_defined else intent.pruned_s
@@ -182,10 +183,16 @@ class Operator:
     def _with_set(self, command):
         return f"{command} --set {self.project.set_name}" if self.project.set_name else command
 
-    def _defined(self, release, **changes):
-        names = self._oracle.intent.names | {release.name}
+    async def _listed_s(self, name):
+        listed = await announcements.listed_times(self._cluster, NAMESPACE, name, 2)
+        return tuple(int(each.timestamp()) for each in listed)
+
+    async def _defined(self, release, **changes):
+        intent = self._oracle.intent
+        names = intent.names | {release.name}
+        listed_s = intent.listed_s if intent.timetable == release.timetable else await self._listed_s(release.name)
         # In this order, a revival at another time does not look like the retiming of a live schedule.
-        self._oracle.ask(call=release.call, timetable=release.timetable, required=release.required)
+        self._oracle.ask(call=release.call, timetable=release.timetable, listed_s=listed_s, required=release.required)
         self._oracle.ask(name=release.name, names=names, is_defined=True, pruned_s=None, **changes)
         self._oracle.ask(idempotent=self.project.idempotent)
 
@@ -322,7 +329,7 @@ class Operator:
         if (await self._call("put_schedule", self._schedule, **settings)).succeeded:
             # The dependant keeps its setting.
             required = {*release.required} - {DEPENDANT} | {*self._oracle.intent.required} - {SCHEDULE}
-            self._defined(replace(release, required=tuple(sorted(required))), is_made_at_run_time=has_no_owner)
+            await self._defined(replace(release, required=tuple(sorted(required))), is_made_at_run_time=has_no_owner)
 
     async def delete(self):
         if (outcome := await self._change("delete", "delete", self._schedule)).succeeded:
@@ -611,6 +618,8 @@ class Operator:
         if not await self._scenario.is_clock_behind():
             await self._scenario.correct_clock()
         if (await self._command("clock rewind")).succeeded:
+            if self._oracle.intent.listed_s and self._oracle.intent.is_defined:
+                self._oracle.ask(listed_s=await self._listed_s(self._oracle.intent.name))
             self._oracle.required.rewound()
             if self._oracle.intent.pruned_s is not None:
                 self._oracle.ask(pruned_s=self._cluster.now_s())  # occurrences fall due again only from now on

@@ -36,9 +36,6 @@ _OTHER_RUN = re.compile(
     r"|\S+ required work is left out|\S+ is not idempotent, and may run twice for"
 )
 """Starts the warning of a trigger, enable, rerun or backfill about another run. It changes no period, so it excuses none."""
-_PERIOD_NOTE = re.compile(
-    r"will run again in the same period|period is left out|it no longer (runs|has its old run) at"
-)
 _URL = "http://simulated.invalid"
 _parser = cache(parser)
 
@@ -61,12 +58,7 @@ class Outcome:
 
     @property
     def has_warned(self):
-        """Whether it succeeded with a warning about the change, as opposed to a report of progress.
-
-        For idempotent work, a period that is repeated or left out gets a note instead.
-        """
-        if any(map(_PERIOD_NOTE.search, self._texts("definition_notes"))):
-            return True
+        """Whether it succeeded with a warning about the change, as opposed to a report of progress."""
         return any(MISSED not in each and not _OTHER_RUN.match(each) for each in self.warnings)
 
     @property

@@ -104,6 +104,7 @@ class Intent:
     Attributes:
         name: the schedule's current or last name.
         names: all that it has had.
+        listed_s: the times that `next` listed when the timetable last changed. The timetable follows the last of them.
         pause: None, "paused" or "held".
         kept: the other schedules and notification rules.
         cancelled: works that must not launch.
@@ -125,6 +126,7 @@ class Intent:
     pruned_s: float | None = None
     call: Call = FIRST_CALL
     timetable: Timetable = field(default_factory=Timetable)
+    listed_s: tuple = ()
     pause: str | None = None
     kept: frozenset = frozenset()
     cancelled: frozenset = frozenset()
@@ -140,10 +142,24 @@ class Intent:
         """Whether the dependant is deployed and enabled."""
         return self.has_dependant and not self.is_dependant_paused
 
+    def due_s(self, period):
+        listed = (each for each in self.listed_s if self.timetable.period_of(each) == period)
+        return next(listed, self.timetable.due_s(period))
+
+    def due_between(self, after_s, until_s):
+        """Return the times of the occurrences in (after_s, until_s]."""
+        listed = [each for each in self.listed_s if after_s < each <= until_s]
+        return listed + self.timetable.between(max([after_s, *self.listed_s]), until_s)
+
+    def until_next_s(self, now_s):
+        listed = (each - now_s for each in self.listed_s if each >= now_s)
+        return next(listed, self.timetable.until_next_s(now_s))
+
     @property
     def calendar(self):
         """The settings that decide which occurrences are due and required."""
-        return self.is_defined, bool(self.pause), self.timetable, self.follows, self.required, self.has_required_webhook
+        times = self.timetable, self.listed_s
+        return self.is_defined, bool(self.pause), times, self.follows, self.required, self.has_required_webhook
 
 
 class Oracle:

@@ -61,7 +61,7 @@ class Periods:
         Before the first occurrence, it does that one's work early.
         """
         timetable, now_s = self._oracle.intent.timetable, self._now_s()
-        due = timetable.between(max(self._began_s, now_s - MADE_UP_FOR * timetable.period_s), now_s)
+        due = self._oracle.intent.due_between(max(self._began_s, now_s - MADE_UP_FOR * timetable.period_s), now_s)
         periods = [(SCHEDULE, timetable.period_of(each)) for each in due or [now_s + timetable.until_next_s(now_s)]]
         paid = {self._period_of(each.work) for each in self._entries if each.execution.completed}
         self._made_up[work] = ([each for each in periods if each not in paid] or periods)[-1]

@@ -40,7 +40,7 @@ class QuietCommands:
 
     def __init__(self, oracle, now_s, *, keeps_history, timeout_s):
         self._oracle, self._now_s, self._keeps_history = oracle, now_s, keeps_history
-        self._timeout_s = timeout_s
+        self._timeout_s, self._created_s = timeout_s, now_s()
         self._first_period = self._period_of(now_s() + oracle.intent.timetable.until_next_s(now_s()))
         self._stopped_since = None  # the period in which an operator stopped the schedule
         self._stopped_periods = set()
@@ -141,9 +141,10 @@ class QuietCommands:
         """Require a run or a skip for each period before `until`. Rule 3 checks that runs launch."""
         accounted = self._recorded_periods(listing) | self._excused_periods.keys() | self._stopped_periods
         for period in range(self._first_period, until):
-            is_to_come = self._oracle.intent.timetable.due_s(period) > self._now_s() - _PLANNING_S
+            # A first run that moves to before the schedule's creation is not owed.
+            is_due = self._created_s < self._oracle.intent.due_s(period) <= self._now_s() - _PLANNING_S
             violation = f"rule 4: a period was left out: {self._describe(period)}"
-            self._oracle.require(period in accounted or is_to_come, violation)
+            self._oracle.require(period in accounted or not is_due, violation)
 
     def _describe(self, period):
         return f"from {timestamp(period * self._oracle.intent.timetable.period_s)}"
@@ -180,7 +181,6 @@ class QuietCommands:
                 must_queue = succeeded[run_id]["caught_up"] and not self._oracle.has_had_doubt
                 is_queued = launch.is_requested or (must_queue and row.get("blocked_by") in succeeded)
                 may_skip = row.get("reason") == "overlap" and not is_queued
-                may_skip |= self._oracle.required.is_surplus(row)
                 violation = f"rule 4: the dependant did not follow: {launch.work}"
                 self._oracle.require(row.get("run_id") or may_skip, violation)
 

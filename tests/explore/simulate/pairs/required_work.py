@@ -4,9 +4,6 @@ Each due occurrence of required work has succeeded, was closed by a person or a 
 within its time limit, or has paged. So has a pause without an end that has stopped required work for a day.
 Conversely, nothing is outstanding that succeeded, was resolved, was excused or predates
 the setting. Work that is neither certainly due nor certainly exempt may be either, but stays outstanding once it is.
-An occurrence that a retiming adds to a period, unless it is idempotent, may be outstanding without being required. It
-needs nobody only if other work of its schedule and period has succeeded, is resolved as done, unfinished or outstanding.
-An occurrence that a retiming left out needs nobody once another retiming has put its period's time in the future again.
 """
 
 import copy
@@ -77,7 +74,6 @@ class Accounts:
         wrong_since_s: the true time at which a wrong clock was trusted; None once it is rewound.
         is_calendar_unclear: a definition changed under that clock, so its true occurrences are not defined.
         unfinished: by work, the true time since which it has been seen unfinished, without anybody asking for it again.
-        withdrawn: a retiming gave their periods a later time, so they need nobody if their records are gone.
         repeated: somebody asked for them again, so they may be queued behind each other.
         stopped_since_s: the true time since which a pause has stopped required work.
     """
@@ -92,7 +88,6 @@ class Accounts:
     wrong_since_s: float | None = None
     is_calendar_unclear: bool = False
     unfinished: dict = field(default_factory=dict)
-    withdrawn: set = field(default_factory=set)
     repeated: set = field(default_factory=set)
     stopped_since_s: float | None = None
 
@@ -113,8 +108,6 @@ class RequiredWork:
         self._executions, self._inspected_s = {}, 0
         self.within_s = DAY_S
         self._ever_required = set()  # schedules and jobs
-        self._has_retimed = False
-        self._surplus = set()  # outstanding works that a retiming added to a period
         self._rewound = set()  # outstanding works that the next inspection may find taken back
 
     # Occurrences.
@@ -127,7 +120,7 @@ class RequiredWork:
             return
         for at_s in Timetable().between(after_s, until_s) if intent.has_required_webhook else ():
             accounts.due.add(f"{WEBHOOK_SCHEDULE} {timestamp(at_s)}")
-        for at_s in intent.timetable.between(after_s, until_s) if intent.is_defined else ():
+        for at_s in intent.due_between(after_s, until_s) if intent.is_defined else ():
             work = f"{SCHEDULE} {timestamp(at_s)}"
             if not intent.pause:
                 self._fell_due(work, intent)
@@ -143,7 +136,6 @@ class RequiredWork:
 
     def asked(self, before, after):
         """Record a change of the operators' intent."""
-        self._has_retimed |= before.timetable != after.timetable
         if before.calendar == after.calendar:
             return
         self._count(before)
@@ -155,71 +147,19 @@ class RequiredWork:
         accounts.is_calendar_unclear |= accounts.wrong_since_s is not None
         if (before.timetable, before.is_defined) != (after.timetable, after.is_defined):
             accounts.paused.clear()
-        if before.timetable != after.timetable and accounts.wrong_since_s is None:
-            self._withdraw_day_left_out(after)
-            self._count_day_left_out(before, after)
+        if before.timetable != after.timetable and accounts.wrong_since_s is not None:
+            accounts.due = {self._at_new_time(each, after.timetable) for each in accounts.due}
         # These changes stop, or cease to require, whatever has no outcome yet.
         released = set(before.required) - set(after.required)
         released |= {DEPENDANT} if before.follows and not after.follows else set()
         accounts.due = {each for each in accounts.due if occurrence_of(each)[0] not in released}
 
-    def is_surplus(self, row):
-        """Return whether a row may be the skip of a repeat. Retiming plans check that such a skip is needed."""
-        is_held_back = row.get("reason") == "earlier_definition"
-        return is_held_back and self._has_retimed and self._oracle.has_forbidden_repeats
-
-    def is_accounted_surplus(self, row, history):
-        is_listed = bool(row.get("outstanding") or row.get("resolution"))
-        return self.is_surplus(row) and (is_listed or self._is_settled_repeat(work_of(row), history))
-
-    def _is_settled_repeat(self, work, history):
-        """Return whether work, or its upstream, was skipped as a repeat that another run or item accounts for."""
-        row = history.row_of(work)
-        if row is None and work.startswith(DEPENDANT):
-            return any(self._is_settled_repeat(work.replace(DEPENDANT, name), history) for name in (SCHEDULE, CHECK))
+    def _at_new_time(self, work, timetable):
+        """After a rewind, the times that were applied under the wrong clock are those of the periods that it missed."""
         name, at_s = occurrence_of(work)
-        # Retention deletes a skip that needs nobody, so one that is missing may have been a repeat.
-        may_be_pruned = row is None and at_s is not None and self._has_retimed and self._oracle.has_forbidden_repeats
-        is_listed = row is not None and self.is_surplus(row)
-        if not (is_listed or may_be_pruned) or history.is_outstanding(work):
-            return False
-        period_of = self._oracle.intent.timetable.period_of
-        for other in {*self._executions, *history.runs, *self._accounts.due, *self._accounts.exempt} - {work}:
-            other_name, other_s = occurrence_of(other)
-            is_manual = is_listed and other_s is None and name == SCHEDULE
-            is_same_period = other_name == name and other_s is not None and period_of(other_s) == period_of(at_s)
-            if (is_manual or is_same_period) and self._accounts_for_period(other, history):
-                return True
-        return False
-
-    def _accounts_for_period(self, work, history):
-        row = history.row_of(work)
-        if row is not None and (row["state"] in UNFINISHED or history.is_outstanding(work)):
-            return True
-        has_succeeded = any(each.completed and each.end != "failed" for each in self._executions.get(work, ()))
-        return has_succeeded or self._resolved.outcome_of(work) == "done"
-
-    def _withdraw_day_left_out(self, after):
-        """Note the work that never ran, and whose period now has a time that is still to come."""
-        accounts, new = self._accounts, after.timetable
-        for work in {*accounts.due, *accounts.outstanding} - self._executions.keys():
-            at_s = occurrence_of(work)[1]
-            if at_s is not None and at_s < self._true_s() < new.due_s(new.period_of(at_s)):
-                accounts.withdrawn.add(work)
-
-    def _count_day_left_out(self, before, after):
-        """Count today's occurrence as due if a retiming has moved it from the future to the past."""
-        old, new, now_s = before.timetable, after.timetable, self._true_s()
-        today = old.period_of(now_s)
-        is_running = before.is_defined and after.is_defined and not after.pause
-        if not (is_running and old.is_daily and old.zone == new.zone and before.required == after.required):
-            return
-        times = (occurrence_of(work) for work in (*self._accounts.due, *self._executions))
-        had_occurrence = any(name != WEBHOOK_SCHEDULE and old.period_of(at_s or 0) == today for name, at_s in times)
-        if new.due_s(today) < now_s < old.due_s(today) and not had_occurrence and not new.listed:
-            work = f"{SCHEDULE} {timestamp(new.due_s(today))}"
-            self._fell_due(work, after)
-            self._accounts.withdrawn -= {work, _dependant_of(work)}
+        if name not in {SCHEDULE, DEPENDANT} or at_s is None or at_s <= self._accounts.wrong_since_s:
+            return work
+        return f"{name} {timestamp(timetable.due_s(timetable.period_of(at_s)))}"
 
     def resumed(self, *, catches_up):
         accounts = self._accounts
@@ -308,7 +248,7 @@ class RequiredWork:
             elif work in self._rewound:
                 accounts.outstanding.pop(work, None)
             elif work in accounts.outstanding:
-                self._check_cleared(work, row, history)
+                self._check_cleared(work, row)
             else:
                 self._note_exemption(work, row, history)
         for row in history.outstanding:
@@ -347,8 +287,6 @@ class RequiredWork:
         accounts, executions = self._accounts, self._executions.get(work, ())
         is_new = work not in accounts.outstanding
         is_cancelled = is_new and work in accounts.cancelled and row["state"] == "Cancelled"
-        if self.is_surplus(row):
-            self._surplus.add(work)
         reasons = {
             "succeeded": row["state"] == "Succeeded",
             "was resolved": work in self._resolved,
@@ -356,7 +294,7 @@ class RequiredWork:
             and len(executions) <= 1
             and not self._resolved.past_outcomes(work),
             accounts.exempt.get(work): work in accounts.exempt,
-            "was never required": not {work, occurrence_of(work)[0]} & (self._ever_required | self._surplus),
+            "was never required": not {work, occurrence_of(work)[0]} & self._ever_required,
         }
         for reason in filter(reasons.get, reasons):
             self._oracle.require(False, f"invariant 29: outstanding although it {reason}: {work}")
@@ -370,16 +308,11 @@ class RequiredWork:
         violation = f"invariant 29: outstanding work took effect, and does not say that it may have run: {work}"
         self._oracle.require(is_flagged or is_failure or is_rewound or not has_effect, violation)
 
-    def _is_replaced(self, work, history):
-        is_withdrawn = work in self._accounts.withdrawn and history.row_of(work) is None
-        return is_withdrawn or self._is_settled_repeat(work, history)
-
-    def _check_cleared(self, work, row, history):
-        """Only its own success or a resolution clears outstanding work, unless a retiming caused its skip."""
+    def _check_cleared(self, work, row):
+        """Only its own success or a resolution clears outstanding work."""
         accounts = self._accounts
         is_done = work in accounts.succeeded and (row is None or _has_succeeded(row))
-        is_closed = work in self._resolved or self._is_replaced(work, history)
-        self._oracle.require(is_done or is_closed, f"invariant 29: no longer outstanding: {work}")
+        self._oracle.require(is_done or work in self._resolved, f"invariant 29: no longer outstanding: {work}")
         del accounts.outstanding[work]
         if not is_done:
             accounts.due.add(work)  # for when the resolution is undone
@@ -407,7 +340,7 @@ class RequiredWork:
         return promises.Occurrence(
             has_succeeded=work in accounts.succeeded,
             is_unfinished=state in UNFINISHED or self._awaits_upstream(work, row, history),
-            is_closed=work in self._resolved or is_cancelled or self._is_replaced(work, history),
+            is_closed=work in self._resolved or is_cancelled,
             is_outstanding=history.is_outstanding(work),
         )
 

@@ -442,7 +442,7 @@ class PairScenario(Deployment):
         await asyncio.sleep(SETTLE_S)
         await self._inspect()
         since_s = self.cluster.now_s()
-        until_next_s = oracle.intent.timetable.until_next_s(since_s)
+        until_next_s = oracle.intent.until_next_s(since_s)
         if until_next_s > PERIOD_S:  # a daily schedule
             return
         if self.resolved.past_outcomes(f"{SCHEDULE} {timestamp(round(since_s + until_next_s))}"):
@@ -452,13 +452,8 @@ class PairScenario(Deployment):
         await asyncio.sleep(3)
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
             await self._inspect()
-            history = await self.read_history()
-            due = timestamp(round(since_s + until_next_s))
-            skips = (row for row in history.skips if row["scheduled_for"] == due)
-            is_surplus = any(oracle.required.is_accounted_surplus(row, history) for row in skips)
-            waits_a_day = is_surplus and oracle.intent.timetable.is_daily
             oracle.require(
-                has_run() or waits_a_day or not oracle.expects_occurrences(),
+                has_run() or not oracle.expects_occurrences(),
                 "rule 3: the schedule has stopped running as it is defined",
             )
         if not oracle.expects_occurrences() and (is_deferred or self.is_waiting_for_workers()):

@@ -4,12 +4,11 @@ from collections import Counter
 from copy import copy
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
-from itertools import takewhile
 from typing import NamedTuple
 
 from tests.explore.simulate.careless.timetable import period_of
 from tests.explore.simulate.paydays.forecast import Forecast, Pause, Payday, moved
-from tests.explore.simulate.paydays.terms import MAX_MOVE_DAYS, dates_from
+from tests.explore.simulate.paydays.terms import DAY, MAX_MOVE_DAYS, dates_from
 
 PAYROLL, PAYSLIPS = "payroll", "payslips"
 QUEUE = timedelta(minutes=55)
@@ -65,18 +64,19 @@ class Bank:
     def __init__(self, now, report):
         self.counts, self._now, self._report = Counter(), now, report
         self.per, self.catch_up, self.has_payslips, self.is_pruned = None, None, False, False
+        self._held = None  # the launches during an apply
         self._repeated, self._warned = set(), set()  # dates before the creation
         self._forecast, self._debts, self._launches = Forecast(), {}, []
         self._history = []  # the terms of every accepted file
         self._requested, self._closed = set(), set()  # accounts and dates
-        self._created_at, self._retimed_at = None, None
+        self._created_at = None
         self._excused = set()  # dates that a pause covered
         self._revocable = []  # the paydays among those that a catch-up would still owe
-        self._retimed = frozenset()  # the first dates of new triggers, which may be held back as repeats
-        self._left_out = frozenset()  # new or unmoved dates that an edit finds behind a payday that has passed
+        self._left_out = frozenset()  # unmoved dates that an edit finds behind a payday that has passed
         self._reopened = frozenset()  # dates that a late `shift` skipped, and whose holiday was then withdrawn
-        self._vacated = {}  # by period that an edit left without a payday, its former and its new nominal times
+        self._vacated = {}  # by period that a new `shift` left without a payday, its former and its new nominal times
         self._restores = []  # the time of each, and the position in `_history` of the file in its backup
+        self._superseded_until = date.min  # the last former payday whose period a lost edit may have paid
 
     def launches(self):
         return self._launches
@@ -112,12 +112,12 @@ class Bank:
         delay, window = since - payday.due, self.catch_up["window"]
         catches_up = {"all": True, "latest": is_latest, "none": False}[self.catch_up["policy"]]
         is_in_time = not delay or (catches_up and delay < window - QUEUE)
-        is_held_back = payday.day in self._retimed | self._reopened or payday.day <= self._doubted_until()
+        is_held_back = payday.day in self._reopened or payday.day <= self._doubted_until()
         return Debt(payday, since, may_start=delay <= window, must_start=is_in_time and not is_held_back)
 
     def _doubted_until(self):
         """Return the last date that a file from the backup onwards makes due before a restore. It may have been paid."""
-        days = [date.min]
+        days = [self._superseded_until]
         for restored_at, position in self._restores:
             for terms in self._history[position:]:
                 nearby = dates_from(terms.date_of(restored_at) - timedelta(MAX_MOVE_DAYS), 2 * MAX_MOVE_DAYS + 1)
@@ -145,65 +145,117 @@ class Bank:
             self._debts[payday.day] = Debt(payday, self._now())
 
     def deploying(self):
-        """Return a function that undoes the next `deployed`. A run may launch before the reply to its apply."""
+        """Hold launches until `answered`. A run may launch before the reply to its apply."""
         self._advance()
-        names = ("_forecast", "_debts", "_history", "_excused", "_revocable", "_retimed", "_left_out", "_vacated")
-        saved = {name: copy(getattr(self, name)) for name in (*names, "_reopened", "_retimed_at")}
-        return lambda: vars(self).update(saved)
+        self._held = []
 
-    def deployed(self, terms):
-        """Record an apply, and return the paydays that it moves into the past."""
+    def answered(self):
+        held, self._held = self._held, None
+        for launch in held:
+            self.launched(launch)
+
+    def deployed(self, terms, listed):
+        """Record an apply, and return the paydays that it moves into the past.
+
+        Args:
+            listed: the local nominal times that `next` then lists.
+        """
         now, forecast = self._now(), self._forecast
         former, doubted_until = forecast.terms or terms, self._doubted_until()
         self._history.append(terms)
         self._created_at = self._created_at or now
-        is_retimed = not terms.has_times_of(former)
-        if is_retimed or None in (terms.shift, former.shift):  # the paydays of the pause so far no longer move
-            covered = self._excuse_covered(now)
-            self._revocable = [] if is_retimed else self._revocable + covered
-        self._excuse_covered(now, lambda each: each.nominal != former.time_on(each.day))  # nor do those of former times
+        if None in (terms.shift, former.shift):  # the paydays of the pause so far no longer move
+            self._revocable = self._revocable + self._excuse_covered(now)
         if terms.shift is None:
             self._owe_without_run(lambda each: min(each.nominal, each.due) <= now and not terms.is_open(each.day))
-
-        if terms.shift is None and is_retimed:
-            self._restart_pause(terms)
+        if forecast.terms is None:
+            forecast.retime(terms, now, ())
+        elif not terms.has_times_of(former):
+            self._retime(terms, listed)
 
         before, unshifted_until = forecast.coming, forecast.unshifted_until
         forecast.deploy(terms, now, self._debts.keys(), self._doubted_until())
         added = forecast.coming.keys() - before.keys()
         last_due = max([*self._debts, *self._excused], default=date.min)
-        self._left_out |= {day for day in added if day <= last_due and (is_retimed or day <= unshifted_until)}
+        self._left_out |= {day for day in added if day <= min(last_due, unshifted_until)}
         vacated_times = {at for times in self._vacated.values() for at in times}
         unshifted = {day for day in added if day <= unshifted_until}
         self._reopened |= {day for day in unshifted if forecast.coming[day].nominal in vacated_times}
-        self._note_vacated(before, is_exclusion=not is_retimed and not (terms.shift and not former.shift))
-        if is_retimed:
-            self._note_retiming(before)
+        self._note_vacated(before, is_exclusion=not (terms.shift and not former.shift))
         end = (forecast.pause and forecast.pause.until) or now
         due = [each for each in forecast.coming.values() if each.due <= now and not forecast.is_covered(each, end)]
         self._advance(is_late=True)
         return [each for each in due if each.day > doubted_until and before.get(each.day, each).due > end]
 
+    def _retime(self, terms, listed):
+        """Adopt the times that `next` lists, if they give each period as many paydays as the file does."""
+        now, forecast = self._now(), self._forecast
+        listed = [each for each in listed if each < now + 3 * MAX_MOVE_DAYS * DAY]
+        nearby = dates_from(terms.date_of(now) - MAX_MOVE_DAYS * DAY, 2 * MAX_MOVE_DAYS + 1)
+        own = [moved(terms, day, terms.time_on(day)) for day in nearby if terms.is_nominal(day)]
+        planned = [moved(terms, each.date(), each) for each in forecast.times if each.date() in nearby]
+        passed = [
+            each.day for each in (*own, *planned, *forecast.coming.values()) if min(each.nominal, each.due) <= now
+        ]
+        current = period_of(
+            terms.per, max([*passed, *self._debts, *self._excused, *self._reopened, self._superseded_until])
+        )
+        early = [each for each in forecast.times if each > now and each.date() in self._debts]
+        forecast.retime(terms, now, list(map(self._with_zone, listed)))
+        for former in (each for each in forecast.times if each > now and not terms.has_time(each)):
+            self.counts["former paydays that stayed"] += 1
+            if period_of(terms.per, former.date()) > current:
+                self._report(f"a former payday stays, although its period has not begun: {former}")
+            if self._restores and period_of(terms.per, former.date()) <= self._doubted_until():
+                self._superseded_until = max(self._superseded_until, former.date())
+        self._check_periods(terms, {*forecast.times, *early}, listed[-1].date())
+
+    def _with_zone(self, local):
+        for terms in reversed(self._history):
+            if terms.has_time(local):
+                return terms.time_on(local.date())
+        self._report(f"`next` lists a time that no file has: {local}")
+        return local
+
+    def _check_periods(self, terms, times, last_day):
+        """Every file of a plan has the same number of paydays in a period. The first period began before the plan."""
+        first_day = self._history[0].date_of(self._created_at)
+        days = dates_from(first_day - MAX_MOVE_DAYS * DAY, (last_day - first_day).days + 2 * MAX_MOVE_DAYS)
+        asked = Counter(period_of(terms.per, day) for day in days if terms.is_nominal(day))
+        planned = Counter(period_of(terms.per, each.date()) for each in times)
+        # In that period, only the times since the creation count.
+        since = [
+            Counter(
+                period_of(terms.per, day)
+                for day in days
+                if each.is_nominal(day) and each.time_on(day) > self._created_at
+            )
+            for each in self._history
+        ]
+        for period in (each for each in asked if first_day - MAX_MOVE_DAYS * DAY <= each <= last_day):
+            fewest = min(each[period] for each in since)
+            if not fewest <= planned[period] <= asked[period]:
+                self._report(f"a retiming gives the {terms.per} of {period} {planned[period]} paydays")
+
+    def check_announced(self, runs):
+        """Check the next runs that an apply printed against the forecast, which the launches must then follow."""
+        coming = [each for each in self._forecast.coming.values() if each.can_run]
+        coming = [each for each in coming if each.day not in self._reopened | self._left_out]
+        if self._forecast.pause is None and not self._restores:
+            self.counts["announcements"] += 1
+            if list(runs) != [each.due for each in coming[:2]]:
+                self._report(f"an apply printed other runs than the next two: {runs}, not {coming[:2]}")
+
     def _note_vacated(self, before, *, is_exclusion):
-        """Follow the periods whose coming payday an edit has taken away, other than by excluding a date."""
+        """Follow the periods whose coming payday a new `shift` has taken away."""
         terms = self._forecast.terms
         served = {period_of(terms.per, day) for day in (*self._forecast.coming, *self._debts, *self._excused)}
         soon = [each for each in before.values() if each.nominal <= self._now() + timedelta(2 * MAX_MOVE_DAYS)]
         for payday in () if is_exclusion else soon:
             period = period_of(terms.per, payday.day)
-            nearby = filter(terms.is_nominal, dates_from(payday.day - timedelta(MAX_MOVE_DAYS), 2 * MAX_MOVE_DAYS))
-            days = [day for day in nearby if period_of(terms.per, day) == period]
-            if terms.shift is not None or all(map(terms.is_open, days)):
-                self._vacated[period] = [payday.nominal, *map(terms.time_on, days)]
+            times = [each for each in self._forecast.times if period_of(terms.per, each.date()) == period]
+            self._vacated[period] = [payday.nominal, *times]
         self._vacated = {period: times for period, times in self._vacated.items() if period not in served}
-
-    def _note_retiming(self, before):
-        """The period that the former trigger has served may last until its next occurrence that is not excluded."""
-        now = self._retimed_at = self._now()
-        today = self._forecast.terms.date_of(now)
-        first = min(day for day, each in self._forecast.coming.items() if min(each.nominal, each.due) > now)
-        served_until = min((day for day, each in before.items() if each.nominal > now), default=first)
-        self._retimed |= set(dates_from(today, (max(first, served_until) - today).days + 1))
 
     def check_warned(self, overdue, warnings):
         self.counts["paydays that an edit moved into the past"] += len(overdue)
@@ -218,11 +270,8 @@ class Bank:
         self._excuse_covered(now)
         self._revocable = []
         self._owe_without_run(lambda each: min(each.nominal, each.due) <= now)
-        self._restart_pause(self._forecast.terms)
-
-    def _restart_pause(self, terms):
-        """The rules at the start of a pause do not outlive the removal of the schedule, or of its times and `shift`."""
-        self._forecast.pause = self._forecast.pause and self._forecast.pause._replace(terms=terms)
+        # The rules at the start of a pause do not outlive the schedule.
+        self._forecast.pause = self._forecast.pause and self._forecast.pause._replace(terms=self._forecast.terms)
 
     def paused(self, until):
         self._advance()
@@ -234,7 +283,7 @@ class Bank:
         if self._forecast.pause is not None and not catches_up:
             self._end_pause(self._now())
         terms = self._forecast.terms
-        owed = [each for each in self._revocable if terms.is_open(each.day) and each.nominal == terms.time_on(each.day)]
+        owed = [each for each in self._revocable if terms.is_open(each.day)]
         self._excused -= {each.day for each in owed}
         unmoved = {each.day: Payday(each.day, each.nominal, each.nominal) for each in owed}
         self._forecast.coming = unmoved | self._forecast.coming
@@ -286,19 +335,21 @@ class Bank:
         self._closed |= {(item.account, day) for day in self._days_of(item)}
 
     def _days_of(self, item):
-        """Return the nominal dates that any accepted file has in a range."""
-        days = set()
+        """Return the nominal dates in a range. A time that was never in force has the date of any file with it."""
+        days = {each: each.date() for each in self._forecast.times if item.first <= each <= item.last}
         for terms in self._history:
-            day = terms.date_of(item.first)
-            while day <= terms.date_of(item.last):
+            for day in dates_from(terms.date_of(item.first), (item.last - item.first).days + 2):
                 if terms.is_nominal(day) and item.first <= terms.time_on(day) <= item.last:
-                    days.add(day)
-                day += timedelta(days=1)
-        return days
+                    days.setdefault(terms.time_on(day), day)
+        return set(days.values())
 
     def launched(self, launch):
+        if self._held is not None:
+            self._held.append(launch)
+            return
         self._advance()
         self._check_first_of_period(launch)
+        self._check_paydays_of_period(launch)
         if launch.account == PAYSLIPS:
             self._check_follows_payment(launch)
         elif launch.day in self._forecast.coming:
@@ -320,6 +371,18 @@ class Bank:
                 self._report(
                     f"a payday was paid twice: the {per} of {launch.account}, for {other.day} and {launch.day}"
                 )
+
+    def _check_paydays_of_period(self, launch):
+        terms = self._history[-1]
+        period = period_of(terms.per, launch.day)
+        days = {
+            each.day
+            for each in (*self._launches, launch)
+            if each.account == launch.account and each.nominal > self._created_at
+        }
+        paid = sorted(day for day in days if period_of(terms.per, day) == period)
+        if len(paid) > len(terms.days.split(",")):
+            self._report(f"a period was paid twice: the {terms.per} of {launch.account}, for {paid}")
 
     def _is_before_creation(self, launch):
         """Return whether a backfill asked for a time before the first apply, of which only `once` knows anything."""
@@ -359,7 +422,7 @@ class Bank:
             self._report(f"a backfill from before the creation paid a date twice without a warning: {day}")
         listed = {(item.account, day) for item in outstanding for day in self._days_of(item)}
         for day, debt in self._debts.items():
-            if day in self._left_out or self._repeats_period(day, listed):
+            if day in self._left_out:
                 continue
             if debt.must_start and not self._has_launch_in_period(day):
                 self._report(f"a payday did not start on its day: {debt}")
@@ -377,45 +440,30 @@ class Bank:
         """Check that under `once` no item stands only for periods that are paid, whichever of their dates was paid."""
         for item in outstanding if self.per else ():
             payments = (each for each in self._launches if each.has_succeeded and each.account == item.account)
-            paid = [each.day for each in payments if not self._may_pass_for_a_new_time(each)]
+            paid = [each.day for each in payments]
             days = self._days_of(item)
             if days and all(day > self._doubted_until() and self._has_period(day, paid) for day in days):
                 self._report(f"a paid {self.per} is outstanding: {item.account} for {min(days)}")
-
-    def _may_pass_for_a_new_time(self, launch):
-        """Return whether only a launch's run, which may be pruned, shows that it had the former times."""
-        terms = self._history[-1]
-        has_new_time = terms.is_nominal(launch.day) and terms.time_on(launch.day) == launch.nominal
-        follows_retiming = self._retimed_at is not None and self._retimed_at < launch.nominal
-        return self.is_pruned and follows_retiming and not has_new_time
 
     def _check_vacated(self, listed):
         per = self._history[-1].per
         paid = {(each.account, each.day) for each in self._launches if each.has_succeeded}
         known = {period_of(per, day) for account, day in paid | listed | self._closed if account == PAYROLL}
         for period, times in self._vacated.items():
-            self.counts["periods that an edit left without a payday"] += 1
+            self.counts["periods that a new shift left without a payday"] += 1
             if period not in known:
                 self._report(f"a period that an edit left out is neither paid nor outstanding: {times[0]}")
-
-    def _repeats_period(self, day, listed):
-        """Return whether a date is one of the first after a retiming, and its period had a payday before that."""
-        per = self._history[-1].per
-        earlier = [*takewhile(lambda each: each != day, self._debts), *self._excused]
-        earlier += [each for account, each in listed if account == PAYROLL and each < day]
-        return day in self._retimed and any(period_of(per, each) == period_of(per, day) for each in earlier)
 
     def _check_listed(self, item):
         """Check that an outstanding item has no occurrence that is paid or excused, unless a restore hides that."""
         for day in sorted(self._days_of(item)):
             if day <= self._doubted_until():
                 continue
-            payments = [each for each in self._launches_of(item.account, day) if each.has_succeeded]
-            # Without `once`, a new hour gives a paid date a second occurrence, which a person has to resolve.
-            settles = (self.per and not self._may_pass_for_a_new_time(each) for each in payments)
-            if any(settles) or any(item.first <= each.nominal <= item.last for each in payments):
+            if self.is_paid(item.account, day):
                 self._report(f"a paid date is outstanding: {item.account} for {day}")
             has_occurrence = day in self._debts or (PAYROLL, day) in self._requested
+            if not has_occurrence and all(each.date() != day for each in self._forecast.times):
+                self._report(f"an edit of the times alone has made work outstanding: {item.account} for {day}")
             if day in self._excused and not has_occurrence:
                 self._report(f"an excused date is outstanding: {item.account} for {day}")
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tests.explore.simulate.paydays.terms import DAY, Terms, dates_from
 
-HORIZON_DAYS = 500
+HORIZON_DAYS = 600
 
 
 @dataclass(frozen=True)
@@ -35,12 +35,13 @@ class Forecast:
     """The paydays that have neither fallen due nor been excused. Its fields are replaced, so a copy is a backup.
 
     Attributes:
+        times: every nominal time since the creation, even an excluded one.
         coming: by nominal date.
         unshifted_until: the last date with a time that had passed when `shift` was added. Such dates do not move.
     """
 
     def __init__(self):
-        self.terms, self.coming, self.pause = None, {}, None
+        self.terms, self.times, self.coming, self.pause = None, (), {}, None
         self.unshifted_until = date.min
 
     def is_covered(self, payday, now):
@@ -58,6 +59,13 @@ class Forecast:
         self.coming = {day: each for day, each in self.coming.items() if not is_wanted(each)}
         return taken
 
+    def retime(self, terms, now, listed):
+        """Replace the nominal times after now with those that `next` lists, and continue with those of the file."""
+        days = dates_from(terms.date_of(now) - DAY, HORIZON_DAYS)
+        own = (terms.time_on(day) for day in days if terms.is_nominal(day))
+        passed = (each for each in self.times if each <= now)
+        self.times = (*passed, *listed, *(each for each in own if each > max([now, *listed])))
+
     def deploy(self, terms, now, past, doubted_until):
         """Place every coming payday again. One whose nominal time has passed keeps that time.
 
@@ -65,8 +73,8 @@ class Forecast:
             past: the dates that have fallen due, which are never placed again.
             doubted_until: the dates up to here may have been paid in lost history, so that no other waits for them.
         """
-        days = dates_from(terms.date_of(now) - DAY, HORIZON_DAYS)
-        times = {day: terms.time_on(day) for day in days if terms.is_nominal(day) and day not in past}
+        recent = (each for each in self.times if each.date() >= terms.date_of(now) - DAY)
+        times = {each.date(): each for each in recent if each.date() not in past}
         waiting = [each for each in self.coming.values() if each.nominal <= now and not self.is_covered(each, now)]
         covered = {day: each.nominal for day, each in self.coming.items() if self.is_covered(each, now)}
         if terms.shift is not None and (self.terms is None or self.terms.shift is None):

@@ -113,8 +113,9 @@ class _Operator:
             (0.3, {"close": list(map(str, dates_from(payday - random.choice((0, 35)) * DAY, 36)))}),
             (3 if terms.shift else 12, {"shift": random.choice(SHIFTS)}),
             (2, {"shift": None}),
-            (2, {"hour": random.choice(HOURS)}),
-            (2, {"days": random.choice(self._rhythm)}),
+            (5, {"hour": random.choice(HOURS)}),
+            (5, {"days": random.choice(self._rhythm)}),
+            (3, {"zone": random.choice(ZONES)}),
             (1, {"timeout": random.choice(("10d", "20d"))}),
         )
         weights, edits = zip(*choices, strict=True)

@@ -7,10 +7,12 @@ import shlex
 from datetime import datetime, timedelta
 from itertools import count
 
+from tests.explore.simulate import announcements
 from tests.explore.simulate.careless.command_line import MAX_PASTED, CommandLineScenario
 from tests.explore.simulate.careless.plans import HOUR_S
 from tests.explore.simulate.careless.project import account_of
-from tests.explore.simulate.careless.worker import Worker, local_time_of
+from tests.explore.simulate.careless.worker import Worker
+from tests.explore.simulate.dates.scenario import local_time_of
 from tests.explore.simulate.operations.scenario import NAMESPACE
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.paydays.bank import PAYROLL, PAYSLIPS, Bank, Item, Launch
@@ -19,6 +21,8 @@ from tests.support.item_commands import unmarked_command_of
 
 LAST_HOLIDAY = "2030-12-25"
 """Keeps the calendar from being empty, or from running out."""
+LISTED = 45
+"""More paydays than can have moved into the past."""
 _PRINTED_BACKFILL = re.compile(r"fencepost backfill demo/payroll\S* --from (\S+)")
 _CAUTION = re.compile(r"may already be done|may have done this work")
 
@@ -111,17 +115,19 @@ class PaydayScenario(CommandLineScenario):
 
     async def _deploy(self, terms, names, *, former_names=()):
         calendar = f'[[calendar]]\nname = "bank"\ndates = {json.dumps([*sorted(terms.holidays), LAST_HOLIDAY])}\n'
-        undo = self.oracle.deploying()
-        stored = terms, names[PAYROLL], self._timeout
-        overdue = [] if stored == self._stored else self.oracle.deployed(terms)
-        is_retried = self.cluster.loses_reply
+        stored, is_retried = (terms, names[PAYROLL], self._timeout), self.cluster.loses_reply
+        self.oracle.deploying()
         outcome = await self._apply(self._tables(terms, names, former_names), preamble=calendar)
+        if outcome.succeeded and stored != self._stored:
+            listed = await announcements.listed_times(self.cluster, NAMESPACE, names[PAYROLL], LISTED)
+            overdue = self.oracle.deployed(terms, listed)
+            if not is_retried:  # a retry no longer sees what the first try replaced
+                self.oracle.check_warned(overdue, outcome.warnings)
+            if not is_retried and self._stored and not terms.has_times_of(self._stored[0]):
+                self.oracle.check_announced(announcements.read(outcome.value).runs)
         if outcome.succeeded:
             self._terms, self._names, self._stored = terms, names, stored
-        else:
-            undo()
-        if outcome.succeeded and not is_retried:  # a retry no longer sees what the first try replaced
-            self.oracle.check_warned(overdue, outcome.warnings)
+        self.oracle.answered()
         return outcome.succeeded
 
     def _name_of(self, account):

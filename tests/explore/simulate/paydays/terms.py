@@ -59,6 +59,9 @@ class Terms:
     def time_on(self, day):
         return datetime.combine(day, time(self.hour), ZoneInfo(self.zone))
 
+    def has_time(self, local):
+        return self.is_nominal(local.date()) and self.time_on(local.date()).isoformat() == local.isoformat()
+
     def is_nominal(self, day):
         names = {"*", WEEKDAYS[day.weekday()], str(day.day), *["L"] * ((day + DAY).day == 1)}
         return not names.isdisjoint(self.days.split(","))

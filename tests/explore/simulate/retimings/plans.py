@@ -23,6 +23,8 @@ def draw_retimings(seed):
         choices = (
             *[[retime]] * 6,
             [retime, ("roll_back",), ("roll_back",)],  # old and new replicas start in turn
+            [retime, ("roll_back",)],
+            [(*retime, True)] if random.random() < 0.5 else [retime, (*retime, True)],  # with `--immediately`
             [("rename",)],
             [("fail_next",)],
             [("failover",)],

@@ -1,8 +1,8 @@
-"""Runs a retiming plan with a scripted worker. Its operator never uses `strict`, and follows no warning."""
+"""Runs a retiming plan with a scripted worker. Its operator uses neither `strict` nor `force`, and reads no warning."""
 
 import asyncio
-import re
 
+from tests.explore.simulate import announcements
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import SLOTS, TIMING, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
@@ -27,7 +27,7 @@ class RetimingScenario(Deployment):
 
     async def _set_up(self):
         self._first_hour = self._hour() + 1
-        self._frozen_hour = None
+        self._frozen_s = self._stored = None
         self._kept_backfills = []
         self._start_worker()
 
@@ -40,41 +40,44 @@ class RetimingScenario(Deployment):
 
     async def _finish(self):
         await self.do_unfreeze()  # a shrunk plan may lack that step
-        # The last steps may explain two hours, so a gap between an interval's payments needs two more to show.
-        await asyncio.sleep((4 if self.oracle.has_origin else 2) * HOUR_S)
-        self.oracle.check(range(self._first_hour, self._hour()), await self.cluster.list_runs())
+        await asyncio.sleep(2 * HOUR_S)
+        outstanding = await self.cluster.list_runs(outstanding="true")
+        self.oracle.check(range(self._first_hour, self._hour()), outstanding, is_required=self._shape["is_required"])
         self._working.cancel()
 
-    async def _apply(self, *dependants):
-        # Only the skips may prevent a repeat here. Date plans check the refusals.
+    async def _apply(self, *dependants, is_immediate=False):
         body = {"schedules": [self._root | self._trigger(), *dependants]}
-        reply = await self._require("apply", body, force="true")
-        self.oracle.edited(self._times[1])
-        for caution in reply.get("cautions", ()):
-            if caution["kind"] == "skipped_period":
-                self.oracle.left_out(caution["old_time"])
-        for at in re.findall(r"it will skip (\S+Z)", " ".join(reply.get("definition_notes", ()))):
-            self.oracle.announced_repeat(at)
+        reply = await self._require("apply", body, **announcements.query(is_immediate=is_immediate))
+        announcement = announcements.read(reply)
+        if is_immediate:
+            self.oracle.counts["immediate edits"] += 1
+            self.oracle.forced(announcement.repeats, announcement.gaps)
+        elif reply.get("warnings") and self._frozen_s is None:
+            self.report(f"an edit of the times alone got a warning: {reply['warnings']}")
+        if self._stored not in {None, self._times} and len(announcement.runs) != 2:
+            self.report(f"an apply did not print two runs: {reply}")
+        if announcement.runs or is_immediate:
+            self.oracle.next_runs.announced(announcement.runs)
+        self._stored = self._times
 
     def _trigger(self):
         minute, zone = self._times
-        if self.oracle.has_origin:
+        if self._shape["has_origin"]:
             return {"every": "1h", "origin": timestamp((self._first_hour - 1) * HOUR_S + minute * 60), "timezone": zone}
         return {"cron": f"{minute} * * * *", "timezone": zone}
 
     async def do_define(self, minute, shape):
         self._shape = shape
-        self.oracle.has_origin = shape["has_origin"]
-        self.oracle.is_pruned = shape["is_pruned"]
         retention = "1m" if shape["is_pruned"] else "7d"
         payment = _schedule(PAYMENT, idempotent=False, required=shape["is_required"], retention=retention)
         self._times = self._previous_times = (minute, "UTC")
         self._root = (_schedule("load") if shape["has_load"] else payment) | {"catch_up": {"policy": "none"}}
+        self.oracle.root = self._root["name"]
         await self._apply(*[payment | {"after": "load"}] * shape["has_load"])
 
-    async def do_retime(self, minute, zone):
+    async def do_retime(self, minute, zone, is_immediate=False):
         self._previous_times, self._times = self._times, (minute, zone)
-        await self._apply()
+        await self._apply(is_immediate=is_immediate)
 
     async def do_roll_back(self):
         self._previous_times, self._times = self._times, self._previous_times
@@ -89,14 +92,14 @@ class RetimingScenario(Deployment):
         self._worker.outcomes[self._root["name"]] = "failed"
 
     def do_backup(self):
-        self._backup = self.cluster.log.db.serialize()
+        self._backup = self.cluster.log.db.serialize(), self.cluster.now_s(), self._stored
 
     async def do_restore(self):
         """Restore the backup frozen, as docs/incidents/disaster-recovery.md does."""
         self._working.cancel()
-        self.cluster.restore(self._backup, freeze=True)
-        self._frozen_hour = self._hour()
-        self.oracle.restored()
+        self.oracle.next_runs.expire()
+        image, self._frozen_s, self._stored = self._backup
+        self.cluster.restore(image, freeze=True)
         await self.cluster.start()
         self._start_worker()
 
@@ -107,16 +110,15 @@ class RetimingScenario(Deployment):
 
     async def do_freeze(self):
         await self._require("freeze", {})
-        self._frozen_hour = self._hour()
+        self.oracle.next_runs.expire()
+        self._frozen_s = self.cluster.now_s()
 
     async def do_unfreeze(self):
-        if self._frozen_hour is None:
+        if self._frozen_s is None:
             return
         await self._require("unfreeze", {})
-        if not self._shape["is_required"]:
-            for hour in range(self._frozen_hour, self._hour() + 1):
-                self.oracle.left_out(timestamp(hour * HOUR_S))
-        self._frozen_hour = None
+        self.oracle.interrupted(self._frozen_s)
+        self._frozen_s = None
         self._missed = timestamp(self._hour() * HOUR_S + self._times[0] * 60)
 
     async def do_make_up(self):

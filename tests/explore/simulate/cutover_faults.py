@@ -1,0 +1,26 @@
+"""Faults to plant in the product's cutovers, which the oracles must notice."""
+
+from fencepost.runner.calendar.cutover import Boundary
+from fencepost.runner.management.deployment import report
+from fencepost.runner.management.deployment.checks import cutovers as checks
+from fencepost.runner.planning import cutovers
+
+
+def never_wait(patch):
+    patch.setattr(cutovers, "find_cutover", lambda *_: Boundary(None, None, None))
+
+
+def always_wait(patch):
+    def after_the_next_run(old, new):
+        return Boundary(*(next(each.times_after(each.passed_ms)) for each in (old, new)), None)
+
+    patch.setattr(cutovers, "find_cutover", after_the_next_run)
+
+
+def print_later_runs(patch):
+    describe = report.describe_next_runs
+    patch.setattr(report, "describe_next_runs", lambda row, now_ms: describe(row, now_ms + 86_400_000))
+
+
+def name_no_period(patch):
+    patch.setattr(checks, "_warn_of_effects", lambda *_: ())
