@@ -4,6 +4,7 @@
 """
 
 import json
+import re
 import signal
 import tomllib
 
@@ -80,7 +81,7 @@ def test_every_schedule_file_passes_a_strict_pipeline(cluster, terminal, index):
 
 @pytest.mark.gate
 @pytest.mark.parametrize("build", ["released"], indirect=True)
-def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, terminal):
+def test_a_strict_pipeline_changes_only_the_default_window_after_the_upgrade(cluster, terminal):
     Shipped("docs/start/python.md").write_files(terminal.folder)
     files = write_schedule_files(terminal.folder, schedule_file_sets()[0])
     deploy = f"fencepost apply --tasks jobs {files} {STRICT}"
@@ -90,6 +91,9 @@ def test_a_strict_pipeline_finds_nothing_to_change_after_the_upgrade(cluster, te
     cluster.wait_for_owner()
     wait_for("the new version", lambda: cluster.json("status")["cluster_version"] > CLUSTER_VERSIONS[PREVIOUS])
     upgraded = Terminal(cluster.dir, ROOT, FENCEPOST_CONFIG=terminal.env["FENCEPOST_CONFIG"])
+    changes = re.findall(r"would change \S+: (.*)", terminal.run(f"{deploy} --dry-run", exit_code=10))
+    assert set(changes) == {"catch_up"}
+    terminal.run(deploy)
     for each in (terminal, upgraded):
         each.run(f"{deploy} --dry-run")  # exits with 10 if anything differs
         each.run(deploy)
