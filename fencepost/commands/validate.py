@@ -79,7 +79,8 @@ def validate_files(arguments: Namespace) -> Exit:
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
-    for note in (*notes_on_sources(body, arguments.tasks), *zone_notes(body, files), *definition_notes):
+    zones = zone_notes(body, files) if arguments.tasks else []
+    for note in (*notes_on_sources(body, arguments.tasks), *zones, *definition_notes):
         warn(f"note: {note}")
     return Exit.DONE
 

@@ -317,9 +317,10 @@ def stored(voter: Voter) -> None:
 async def test_a_dry_run_says_what_would_change_and_writes_nothing() -> None:
     owner, follower = cluster()
     stored(owner)
+    tick = TICK | {"catch_up": {"window_s": 3_600}}
     body = {
         "pools": [{"name": "default", "limit": 64}, {"name": "big", "limit": 2}],
-        "schedules": [TICK, TICK | {"name": "same"}, TICK | {"name": "new", "pool": "big"}],
+        "schedules": [tick, tick | {"name": "same"}, tick | {"name": "new", "pool": "big"}],
     }
     for voter in (owner, follower):
         reply = await voter.ask("POST", "/v1/apply", body, dry_run="true", key=None)

@@ -151,7 +151,7 @@ def test_no_plain_rerun_repeats_an_omitted_month_that_was_triggered_before_its_f
     office.live_until(5, 25)
     (april,) = (run for run in office.client.runs(state="Skipped") if run.scheduled_for.startswith("2027-04"))
     assert "would probably repeat its work" in office.refused(f"rerun {april.run_id}")
-    assert "--may-have-run" in office.cli("rerun --namespace hr --outstanding")
+    assert "--succeeded" in office.refused("rerun --namespace hr --outstanding")
     office.live_until(5, 26)
     assert (office.done["pay"], office.outstanding()) == ([4, 5], OMITTED)
 
