@@ -57,6 +57,9 @@ def replan(
     if row is not None and is_paused(row):
         moves = _in_pause(row, spec, timing, moves)
         passed_ms = passed_ms if _is_idle(row) else []  # the end of the pause decides them
+    continues = row is not None and _keeps_planning(spec, row, cutover)
+    if continues and cutover is not None:
+        coming_ms += passed_ms  # the replacement of an edit can bring back a former time
     overdue_ms = {*_stranded(moves, timing), *set(coming_ms).intersection(passed_ms)}
     if row is not None and row.enabled:
         overdue_ms.update(at_ms for at_ms in moves.carried if _due_ms(timing, moves, at_ms) <= now_ms)
@@ -67,7 +70,7 @@ def replan(
     recorded += (Missed(at_ms, at_ms, 1, "missed_window") for at_ms in displaced_ms if at_ms in overdue_ms)
     removed = () if spec.shadow else tuple(recorded)
     identity = (spec.schedule_id, 0) if row is None else (row.schedule_id, row.definition_revision)
-    if row is not None and _keeps_planning(spec, row, cutover):
+    if continues:
         return Replanned(*identity, watermark_ms, moves, removed)
     return Replanned(*identity, *_pass_over(moves, max([edited.watermark_ms, *passed_ms])), removed)
 

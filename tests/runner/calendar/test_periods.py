@@ -34,7 +34,7 @@ def test_periods_follow_each_other_and_hold_the_times_of_one_local_name(unit, na
     while (span := period.span_in(zone)).start_ms < ms("2029-01-02T00:00Z"):
         assert name_at(span.start_ms - 1) != name_at(span.start_ms) == name_at(span.end_ms - 1) != name_at(span.end_ms)
         assert period_in(unit, span.start_ms, zone) == period == period_in(unit, span.end_ms - 1, zone)
-        period = period.following()
+        period = period_in(unit, span.end_ms, zone)
         assert period.span_in(zone).start_ms == span.end_ms
 
 
@@ -49,7 +49,7 @@ def test_an_hour_that_the_clock_repeats_is_two_periods():
     first = datetime(2027, 10, 31, 0, 30, tzinfo=UTC)
     times_ms = [int(each.timestamp()) * 1000 for each in (first, first + timedelta(hours=1))]
     early, late = (period_in(Unit.HOUR, at_ms, ZoneInfo("Europe/Berlin")) for at_ms in times_ms)
-    assert early.following() == late
+    assert (early.end_s, late.end_s) == (late.start_s, late.start_s + 3_600)
 
 
 def test_an_hour_begins_on_the_local_clock():

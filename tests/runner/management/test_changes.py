@@ -324,7 +324,9 @@ async def test_a_dry_run_says_what_would_change_and_writes_nothing() -> None:
     }
     for voter in (owner, follower):
         reply = await voter.ask("POST", "/v1/apply", body, dry_run="true", key=None)
-        assert decoded(reply) == {
+        preview = decoded(reply)
+        assert len(preview.pop("definition_notes")) == 1, "the next runs of the retimed schedule"
+        assert preview == {
             "dry_run": True, "creates": ["demo/new"], "changes": ["demo/tick"], "differences": {"demo/tick": ["trigger"]}, "revives": [], "unchanged": ["demo/same"],
             "pools": ["big"], "new_pools": ["big"], "endpoints": [], "new_endpoints": [], "warnings": [],
         }  # fmt: skip

@@ -252,17 +252,18 @@ async def test_bulk_redelivery_is_bounded_and_returns_a_cursor() -> None:
     assert (counts, since) == ([1_000, 1_000, 500], None)
 
 
-async def test_skip_ranges_of_an_earlier_trigger_are_not_redelivered() -> None:
+@pytest.mark.parametrize(("count", "expected"), [(2, (2, [])), (3, (0, [3]))])
+async def test_a_skip_range_is_redelivered_only_if_its_trigger_reproduces_it(count, expected) -> None:
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": [HOOK | {"every_s": 60}]}, 1)
     (row,) = queries.schedules(owner.db)
     first_ms = row.anchor_ms + 60_000
     owner.clock.now_ms = first_ms + 60_000
     plan = (row.schedule_id, row.definition_revision, row.watermark_ms, owner.clock.now_ms)
-    live.commit(Materialise(*plan, (Missed(first_ms, first_ms + 60_000, 2, "missed_window"),), ()))
+    live.commit(Materialise(*plan, (Missed(first_ms, first_ms + 60_000, count, "missed_window"),), ()))
     await change(owner, "/v1/apply", {"schedules": [HOOK | {"every_s": 7}]}, 2)
     would = decoded(await owner.ask("POST", "/v1/redeliver", ALL | {"dry_run": True}, key=None))
-    assert (would["count"], [each["count"] for each in would["unclear"]]) == (0, [2])
+    assert (would["count"], [each["count"] for each in would["unclear"]]) == expected
 
 
 @pytest.mark.parametrize(

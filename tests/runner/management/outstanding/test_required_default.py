@@ -190,13 +190,13 @@ async def test_the_next_success_does_not_hide_a_month_that_an_outage_lost():
     assert await site.summary() == [("payout", 1, 1, "missed_window")]
 
 
-@pytest.mark.parametrize(("declared", "days"), [({}, 1), ({"required": True}, 1), ({"required": False}, 0)])
-async def test_a_day_that_an_earlier_time_leaves_out_is_outstanding(declared, days):
+@pytest.mark.parametrize("declared", [{}, {"required": True}, {"required": False}])
+async def test_a_move_to_a_time_that_has_passed_leaves_nothing_outstanding(declared):
     site = await site_with(plain(cron="59 23 * * *", **declared))
     site.succeed(site.due((DAY_MS - site.at_ms(0) % DAY_MS) // 60_000 - 1))
     site.clock.now_ms += DAY_MS // 2
     await site.apply(plain(cron="0 6 * * *", **declared))
-    assert len(await site.items()) == days
+    assert await site.items() == []
 
 
 async def test_a_day_that_a_freeze_skipped_is_outstanding():
