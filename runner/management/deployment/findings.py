@@ -96,6 +96,7 @@ class Code(StrEnum):
     IMMEDIATE_GAP = auto()
     IMMEDIATE_REPEAT = auto()
     IMMEDIATE_UNDER_ONCE = auto()
+    MERGE_MUST_WAIT = auto()
     UPSTREAM_MUST_WAIT = auto()
 
     # Times
@@ -221,6 +222,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.IMMEDIATE_GAP: _WARNING,
     Code.IMMEDIATE_REPEAT: _WARNING,
     Code.IMMEDIATE_UNDER_ONCE: _WARNING,
+    Code.MERGE_MUST_WAIT: _REFUSAL,
     Code.UPSTREAM_MUST_WAIT: _MUST_WAIT,
     # Times
     Code.UNRECORDED_PERIODS: _REFUSAL,

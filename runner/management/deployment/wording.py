@@ -107,6 +107,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: its occurrence of {at} was paused or excluded, and {period} gets no run at {new} in its place;"
         " if that work is still needed, apply again with --immediately"
     ),
+    Code.MERGE_MUST_WAIT: (
+        "{schedule}: it may take on the work of {other}, which is pruned, but its period gets no run at {new};"
+        " to merge the two, give each an end, and a new schedule a start in the next period"
+    ),
     Code.IMMEDIATE_GAP: "{schedule}: this takes effect immediately, so {period} loses its run at {at}",
     Code.IMMEDIATE_REPEAT: _IMMEDIATE_REPEAT,
     Code.IMMEDIATE_UNDER_ONCE: _IMMEDIATE_REPEAT + ", unless `once` skips it because its period is held",

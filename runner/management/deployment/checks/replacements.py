@@ -1,7 +1,7 @@
 """Finds the risks of a payment that replaces a pruned one, without a rename that links the two."""
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -59,6 +59,26 @@ def check_replacements(context: Context) -> Iterator[Finding]:
             continue
         code = Code.REPEATING_REPLACEMENT if is_sole and start_ms is not None else Code.POSSIBLE_REPLACEMENT
         yield Finding(code, new.qualified_name, facts)
+
+
+def check_merges(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
+    """Find each schedule that may take on the work of a pruned one, in a period in which its new time does not run."""
+    if context.request.options.immediately or not context.plan.removed:
+        return
+    for spec in specs:
+        decision, source = context.decisions.get(spec.full_name), context.source_row(spec)
+        if decision is None or decision.comparison is None or source is None:
+            continue
+        withheld_ms = decision.comparison.boundary.withheld_ms or 0
+        if withheld_ms <= context.commit.now_ms or not (spec.is_required or is_not_idempotent(spec)):
+            continue
+        target = default_target(spec)
+        if work_of(target) == work_of(default_target(source.spec)):
+            continue
+        pruned = (row.spec for row in context.plan.removed if row.spec.namespace == spec.namespace)
+        if other := next((each for each in pruned if program_of(default_target(each)) == program_of(target)), None):
+            facts = {"other": other.qualified_name, "new": format_timestamp(withheld_ms)}
+            yield Finding(Code.MERGE_MUST_WAIT, spec.qualified_name, facts)
 
 
 def _start_without_repeat_ms(context: Context, new: ScheduleSpec, old: Schedule) -> int | None:

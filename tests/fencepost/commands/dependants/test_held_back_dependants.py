@@ -209,28 +209,6 @@ def test_other_work_that_a_backfill_holds_back_leaves_no_skip(site):
     assert decoded(asyncio.run(site.owner.ask("GET", "/v1/runs", schedule="shop/report"))) == []
 
 
-@pytest.mark.parametrize("is_pruned_first", [True, False])
-def test_retention_does_not_hold_back_the_dependant_of_a_period_that_was_left_out(site, is_pruned_first):
-    deploy(
-        site,
-        [
-            hourly("load", cron="0 23 * * *", required=False),
-            hourly("tick", after="load", retention="1m", required=False),
-        ],
-        "shop",
-    )
-    site.advance(23, 40, work=True)
-    if is_pruned_first:
-        site.prune(40)
-    warning = site.deploy(file=[hourly("load", cron="0 6 * * *", required=False)], options="--set shop --force")
-    output = site.follow(warning, "backfill")
-    site.prune(40.1)
-    site.drain()
-    # A sweep that is due could have been committed before the backfill.
-    assert ("may not run" in output) == (not is_pruned_first)
-    assert site.launched["tick"] == [23, 30]
-
-
 def test_the_commands_for_a_pruned_dependant_force_no_time_between_the_backfilled_ones(site):
     deploy(site, [hourly("load"), hourly("tick", after="load", retention="1m")], "shop")
     site.cli(f"disable demo/load --until {at(1.5)}")

@@ -200,8 +200,9 @@ def test_a_split_that_copies_the_id_is_refused(bank):
     assert bank.run_until("01-01T23:00") == ["all 01-01"]
 
 
-def test_an_immediate_merge_between_the_times_of_its_parts_leaves_the_day_to_a_person(bank):
+def test_a_merge_between_the_times_of_its_parts_is_refused_or_leaves_the_day_to_a_person(bank):
     bank.start_with([regional("eu", 9, "payout", "payout"), regional("us", 17, "payout-us", "us")], "01-01T12:00")
+    assert "demo/payout-us" in bank.refused(file=[regional("all", 17, "payout", "payout")], options=PLAIN)
     bank.deploy(file=[regional("all", 17, "payout", "payout")], options=f"{PLAIN} --immediately")
     assert bank.run_until("01-02T23:00") == ["all 01-02", "eu 01-01"]
     assert [item["at"] for item in bank.outstanding()] == ["2026-01-01T17:00:00Z"]
