@@ -121,7 +121,8 @@ def test_show_schedule_mentions_the_latest_run_except_in_json(
     whole = responds_json(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60, "required": True}]})
     latest = responds(ShowForm, {"run_id": "r1", "namespace": "ops", "schedule": "beat", "state": "Failed"})
     words = ["show", "ops/beat", "--config"]
-    with ScriptedVoter(latest, whole, problem(404, "not_done"), whole, latest, whole) as voter:
+    defaults = responds_json(200, [])
+    with ScriptedVoter(latest, whole, defaults, problem(404, "not_done"), whole, defaults, latest, whole) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main([*words, config]) == 0
         assert capsys.readouterr().err == "fencepost: latest run: Failed; see `fencepost show r1`\n"

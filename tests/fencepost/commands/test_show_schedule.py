@@ -107,7 +107,9 @@ async def test_a_dry_run_shows_each_changed_line_before_and_after(tmp_path: Path
         command = { argv = ["true"] }
     """)
     text = (await execute_line(owner, f"apply --dry-run -f {path}")).text
-    assert str(text).splitlines() == [
+    *lines, next_runs = str(text).splitlines()
+    assert "2026-01-01T03:45:00Z" in next_runs
+    assert lines == [
         *("would change demo/tick: trigger, target", "unchanged demo/same", "demo/tick:"),
         *('  - cron = "30 2 * * *"', '  + cron = "45 3 * * *"', '  + command.timeout = "2h"'),
     ]
@@ -122,7 +124,7 @@ async def test_a_dry_run_hides_unchanged_variables(tmp_path: Path) -> None:
         lines = ["[[schedule]]", 'namespace = "demo"', 'name = "tick"', 'every = "2m"', 'command.argv = ["true"]']
         path.write_text("\n".join([*lines, *(f'command.env.{name} = "1"' for name in names)]))
         text = (await execute_line(owner, f"apply --dry-run -f {path}")).text
-        assert str(text).splitlines()[2:] == ['  - every = "1m"', '  + every = "2m"']
+        assert str(text).splitlines()[2:-1] == ['  - every = "1m"', '  + every = "2m"']
 
 
 async def test_a_dry_run_shows_an_endpoints_destination(tmp_path: Path) -> None:

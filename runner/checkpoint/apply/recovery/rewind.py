@@ -248,7 +248,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):
             copies = list(all_copies(commit, schedule, skip))
             is_owed = skip.first_ms - lead_ms <= to_ms and any(map(is_outstanding, (skip, *copies)))
-            is_planned_again = _can_plan_again(commit, schedule, skip) and (schedule.enabled or not is_owed)
+            is_planned_again = _can_plan_again(commit, schedule, skip, to_ms) and (schedule.enabled or not is_owed)
             if is_planned_again:
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
             if is_owed and not is_planned_again:
@@ -327,8 +327,10 @@ def _first_early_ms(
     return min(found if first_run_ms is None else [*found, first_run_ms], default=None)
 
 
-def _can_plan_again(commit: Commit, schedule: Schedule, skip: SkipRange) -> bool:
+def _can_plan_again(commit: Commit, schedule: Schedule, skip: SkipRange, to_ms: int) -> bool:
     """Return whether the occurrences of a deleted range are still the calendar's, and none was backfilled."""
+    if schedule.splice is not None and schedule.splice.edited_ms > to_ms:
+        schedule = replace(schedule, former_times=None)  # as `_MOVE_BACK` will leave it
     first_run_ms = commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, skip.first_ms - 1)).fetchone()[0]
     is_untouched = first_run_ms is None or first_run_ms > skip.last_ms
     return is_untouched and is_reproducible(schedule, skip) and not isinstance(schedule.spec.trigger, After)
