@@ -129,7 +129,7 @@ async def test_later_failures_do_not_hide_the_run_that_paid(failures):
     queued = (await site.named("/v1/trigger"))["run_id"]
     (item,) = await site.items()
     first, second, *_ = item["reasons"]
-    assert (first["run_id"], first["state"], first["at"]) == (paid, "Succeeded", site.at(24 * 60 + 1))
+    assert (first["run_id"], first["state"], first["at"]) == (paid, "Succeeded", site.at(DUE + 1))
     assert (second["run_id"], second["state"]) == (queued, "Pending")
     runs = [each.get("count", 1) for each in item["reasons"] if each["code"] in {"other_run", "more_runs"}]
     assert sum(runs) == failures + 2
