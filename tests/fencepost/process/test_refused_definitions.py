@@ -53,7 +53,10 @@ def up(tmp_path):
     return Up(tmp_path)
 
 
-@pytest.mark.parametrize("edit", [payment(2, 30), "[[schedule"], ids=["refused", "invalid"])
+IN_AN_UNKNOWN_POOL = toml_file([hourly("tick", "pay", pool="missing")])
+
+
+@pytest.mark.parametrize("edit", [IN_AN_UNKNOWN_POOL, "[[schedule"], ids=["refused", "invalid"])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_previous_definitions_run_under_a_condition_until_the_file_is_fixed(up, edit, restarts):
     up.save(payment(1, 25))

@@ -1,7 +1,7 @@
 """The test client records the pages of a rule with `on = ["condition"]`."""
 
 import json
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -59,7 +59,8 @@ def test_a_payment_that_an_edit_left_out_pages(client):
     register_payment(fails=False)
     client.put_schedule("hr/pay", task="pay", cron="0 14 * * *", once={"id": "pay", "per": "day"})
     client.advance("4h")
-    client.put_schedule("hr/pay", task="pay", cron="0 9 * * *", once={"id": "pay", "per": "day"})
+    tomorrow = client.now + timedelta(days=1)
+    client.put_schedule("hr/pay", task="pay", cron="0 14 * * *", start=tomorrow, once={"id": "pay", "per": "day"})
     client.advance("11h")
     (page,) = pages(client)
     assert "outstanding" in page

@@ -35,12 +35,12 @@ def states(client):
     return sorted((run.state, run.reason) for run in client.runs())
 
 
-def test_a_later_time_on_a_paid_day_is_skipped_and_needs_nobody(client, paid):
+def test_a_later_time_on_a_paid_day_begins_on_the_next_day(client, paid):
     put(client, "0 6 * * *", required=True)
     client.advance(7 * HOUR)
     put(client, "0 8 * * *", required=True)
     client.advance(2 * HOUR)
-    assert states(client) == [("Skipped", "period_held"), ("Succeeded", None)]
+    assert states(client) == [("Succeeded", None)]
     assert list(client.runs(outstanding=True)) == []
     client.advance(24 * HOUR)
     assert paid == ["payment", "payment"]
