@@ -20,7 +20,6 @@ PLANS = {
     Precaution.MOVE_THE_DEPLOYED_TARGET: "moved_after_a_restore_of_its_declaration",
     Precaution.MOVE_AN_EDITED_LIST_STRICTLY: "edited_list_moved_to_another_namespace",
     Precaution.STATE_AN_EDITED_RENAME: "idempotent_changed_after_a_restore_lost_a_rename",
-    Precaution.KEEP_MANUAL_RUNS_FROM_THE_SCRIPT: "script_finds_a_failed_day_and_its_failed_trigger",
 }
 """Like every saved plan, these are also replayed with all precautions, and then violate nothing."""
 
@@ -67,9 +66,3 @@ def test_an_unstated_rename_with_an_edit_escapes_an_unknown_hold_with_a_warning(
     (violation,) = result.violations
     assert violation.startswith("rule 2: launched despite an Unknown hold")
     assert "is new, without renamed_from, and runs although" in warnings_about("shop/payout-2", result)
-
-
-def test_a_script_that_ignores_cautions_reruns_both_a_day_and_the_trigger_for_it(run_without):
-    result = run_without(Precaution.KEEP_MANUAL_RUNS_FROM_THE_SCRIPT)
-    assert payments_per_occurrence(result) == [1, 1]
-    assert result.violations[0].startswith("invariant 34")

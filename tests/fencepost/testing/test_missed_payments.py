@@ -7,7 +7,7 @@ import pytest
 import fencepost
 from fencepost.client.application.operations import base
 
-MISSED = datetime(2027, 1, 5, 9, tzinfo=UTC)
+MISSED = datetime(2027, 1, 6, 9, tzinfo=UTC)
 
 
 @pytest.fixture
@@ -25,13 +25,15 @@ def paid():
 
 @pytest.fixture
 def client(paid, monkeypatch):
-    """At noon, a daily payment was moved from 14:00 to 09:00. Later, a job failed. Each is on a page of its own."""
+    """At noon, tomorrow's payment was shifted to this morning. Later, a job failed. Each is on a page of its own."""
     monkeypatch.setattr(base, "PAGE_ROWS", 1)
     client = fencepost.testing.Client(now=datetime(2027, 1, 5, 8, tzinfo=UTC))
     once = {"id": "wages", "per": "day"}
-    client.put_schedule("hr/wages", task="pay", cron="0 14 * * *", once=once)
+    client.put_schedule("hr/wages", task="pay", cron="0 9 6 * *", once=once)
     client.advance("4h")
-    client.put_schedule("hr/wages", task="pay", cron="0 9 * * *", once=once)
+    client.put_schedule(
+        "hr/wages", task="pay", cron="0 9 6 * *", once=once, exclude=["2027-01-06"], shift={"to": "previous"}
+    )
     client.advance("3h")
     client.submit("pay", args={"fails": True}, namespace="hr", id="bonus")
     client.advance("1h")

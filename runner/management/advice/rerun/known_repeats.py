@@ -116,7 +116,8 @@ def find_repeats_of_occurrences(commit: Commit, schedule: Schedule, times_ms: Se
     """Return what a backfill of these ascending times would repeat, by time."""
     if not times_ms:
         return {}
-    repeats = _find_in_dependants(commit, schedule, times_ms) | _find_in_schedule(commit, schedule, times_ms)
+    since_ms = _earliest_period_ms(commit.cache.db, schedule, times_ms[0])
+    repeats = _find_in_dependants(commit, schedule, times_ms) | _find_in_schedule(commit, schedule, times_ms, since_ms)
     for at_ms in times_ms:
         skipped = queries.run(commit.tables, occurrence_run_id(commit.head, schedule, at_ms))
         if skipped is not None and not skipped.is_delivery and events.is_partly_done(commit.tables, skipped):
@@ -176,8 +177,9 @@ def _find_occurrence_since(db: sqlite3.Connection, schedule: Schedule, manual: R
 
 def _find_in_dependants(commit: Commit, upstream: Schedule, times_ms: Sequence[int]) -> dict[int, Repeat]:
     repeats = {}
+    since_ms = _earliest_period_ms(commit.cache.db, upstream, times_ms[0])  # its whole chain has one calendar
     for dependant in _downstream(commit, upstream):
-        for at_ms, repeat in _find_in_schedule(commit, dependant, times_ms).items():
+        for at_ms, repeat in _find_in_schedule(commit, dependant, times_ms, since_ms).items():
             run_id = occurrence_run_id(commit.head, upstream, at_ms)
             success = Upstream(run_id=run_id, at_ms=at_ms, succeeded=True, is_backfilled=True)
             started = (
@@ -194,10 +196,10 @@ def _downstream(commit: Commit, upstream: Schedule) -> Iterator[Schedule]:
         yield from _downstream(commit, dependant)
 
 
-def _find_in_schedule(commit: Commit, schedule: Schedule, times_ms: Sequence[int]) -> dict[int, Repeat]:
-    """Match a schedule's own manual runs with occurrences that never launched."""
+def _find_in_schedule(commit: Commit, schedule: Schedule, times_ms: Sequence[int], since_ms: int) -> dict[int, Repeat]:
+    """Match a schedule's own manual runs since a time with occurrences that never launched."""
     db, repeats = commit.cache.db, dict[int, Repeat]()
-    for period in _manual_periods(db, schedule, _earliest_period_ms(db, schedule, times_ms[0])):
+    for period in _manual_periods(db, schedule, since_ms):
         if not is_harmful_to_repeat(commit, period.run) or not has_default_params(db, schedule, period.run):
             continue
         for at_ms in times_ms:

@@ -8,7 +8,6 @@ import shlex
 
 from tests.explore.simulate.operations.timetable import seconds
 from tests.explore.simulate.pairs.oracle import DEPENDANT, UNFINISHED, UNKNOWN
-from tests.explore.simulate.pairs.precautions import Precaution
 from tests.explore.simulate.pairs.project import NAMESPACE
 from tests.explore.simulate.pairs.resolving import MAX_BACKFILLED, MAX_PRINTED
 from tests.support.item_commands import unmarked_command_of
@@ -91,9 +90,6 @@ class Paster:
         if any(each.completed and each.end == "failed" and not each.saw_stop for each in executions):
             return  # the flag is false after an ordinary failure, so the script suits only work that fails before paying
         for row, line in zip(rows, lines, strict=True):
-            is_manual = not row["scheduled_for"] and row["outstanding"]["job_id"] is None
-            if is_manual and Precaution.KEEP_MANUAL_RUNS_FROM_THE_SCRIPT in self._scenario.precautions:
-                continue
             if not (row["outstanding"]["may_have_run"] or self._is_long(line)):
                 self._oracle.counts["pastes: by the script"] += 1
                 await self.paste_line(line)

@@ -14,5 +14,3 @@ class Precaution(Enum):
     """Pass `--strict` when moving an `at` list whose past times may have run with other arguments."""
     STATE_AN_EDITED_RENAME = auto()
     """Add `renamed_from` when a deployment changes both the name and an argument."""
-    KEEP_MANUAL_RUNS_FROM_THE_SCRIPT = auto()
-    """Let a script that ignores cautions rerun no manual run, which may stand in for a listed occurrence."""
