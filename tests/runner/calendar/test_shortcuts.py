@@ -14,10 +14,9 @@ from fencepost.runner.calendar.cron.fire_times import cron_fire_times, fire_time
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.due_twice import HORIZON_DAYS, find_due_twice
 from fencepost.runner.calendar.exclusions import parse_exclusions
-from fencepost.runner.calendar.shifting import last_day_at_risk, moved_ms
+from fencepost.runner.calendar.shifting import last_day_at_risk, moved_by, moved_ms
 from fencepost.runner.calendar.timing import MAX_SKIPS, BusinessDays
 from fencepost.runner.calendar.zones import zone
-from fencepost.runner.planning.shift.replanning import _moved_by
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, AnyOf, Cron, Every
 from tests.explore.calendar.drawing import POLICIES
 from tests.explore.calendar.oracle import offset_transitions
@@ -179,6 +178,6 @@ def test_the_search_for_times_that_move_into_the_past_stops_only_after_the_last(
         timing = Timing(trigger, name, change_s(name, day) * 1000 - 99 * DAY_MS, DstPolicy(), shift=shift)
         nearby = occurrences(replace(timing, end_ms=due_ms + MAX_MOVE_MS), due_ms)
         expected = [each.at_ms for each in nearby if (moved_ms(timing, each.at_ms) or each.at_ms) <= due_ms]
-        assert _moved_by(timing, due_ms, due_ms) == expected
+        assert moved_by(timing, due_ms, due_ms) == expected
         with_moves += bool(expected)
     assert with_moves > 20
