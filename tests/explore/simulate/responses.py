@@ -118,7 +118,8 @@ class ResponseChecker:
             return
         if document.pop("again", False) and "detail" in document:
             document["detail"] = document["detail"].removesuffix(STORED_HINT)  # `again`, in words
-        document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
+        for name in ("warnings", "definition_notes"):
+            document.pop(name, None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
         document = _without_advice(document)
         document.get("cautions", []).sort(key=json.dumps)  # a retry lists the stored ones first
         if mutation.key in self.spent:
