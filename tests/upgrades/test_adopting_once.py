@@ -44,7 +44,7 @@ def adopt(cluster, due):
     assert cluster.cli("undrain", "worker1").returncode == 0
     path = cluster.folder / "retimed.toml"
     path.write_text(PAYMENT.format(due=due))
-    done = cluster.cli("apply", "-f", str(path))
+    done = cluster.cli("apply", "-f", str(path), "--immediately")  # or the cutover would leave nothing to skip
     assert done.returncode == 0, done.stderr
 
 
