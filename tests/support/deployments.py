@@ -121,10 +121,10 @@ class Site(ScheduleDriver):
             sys.modules.pop("deployed", None)
             return self.cli(" ".join(words), status)
 
-    def move_as_0_12(self, *entries):
+    def move_as_0_12(self, *entries, day=None):
         """Move the first of these daily schedules to a later hour as 0.12.0 did, which marked the day as served."""
         now_ms, name = self.clock.now_ms, entries[0]["name"]
-        start_ms, day = now_ms - now_ms % DAY_MS, datetime.fromtimestamp(now_ms // 1000, UTC).date()
+        start_ms, day = now_ms - now_ms % DAY_MS, day or datetime.fromtimestamp(now_ms // 1000, UTC).date()
         last_ms = max(coverage.recorded_times(self.db, self.row(name).schedule_id, (0, now_ms), 1, newest=True))
         period = ServedPeriod(start_ms, start_ms + DAY_MS, 1, last_ms, now_ms + 1, start_ms + DAY_MS)
         served = (Served(f"demo/{name}", 0, (structs.replace(period, guards_undeclared=True, dates=(day, day)),)),)
