@@ -131,6 +131,14 @@ class Runner:
         """Wake the scheduling loop for another iteration, without waiting for it."""
         self._loop.request_turn()
 
+    async def wait_for_change(self, keys: Collection[str]) -> bool:
+        """Wait until a command changes one of these rows. Return False as soon as this voter is not the owner."""
+        owned = self._loop.owned
+        if owned is None:
+            return False
+        await owned.waiters.wait(keys)
+        return not owned.ended
+
     async def read_output(
         self, worker: str, attempt_key: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
     ) -> OutputPiece:

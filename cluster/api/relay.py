@@ -27,6 +27,7 @@ CALLER_HEADER: Final = "Fencepost-Caller"
 PATH_HEADER: Final = "Fencepost-Path"
 RELAYED_HEADER: Final = "Fencepost-Relayed"
 IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
+PREFER_HEADER: Final = "Prefer"
 _KEPT_HEADERS: Final = ("Allow", "Fencepost-Next", "Fencepost-Stale", "Retry-After", "WWW-Authenticate")
 _BUSY: Final = frozenset({429, 503})  # sent by the listener before any handler runs
 _REFUSED_BY_LISTENER: Final = frozenset({401, 403, 404, 405, 413, 431})  # likewise
@@ -60,6 +61,7 @@ class RelayRequest:
         path: the path and query as the caller sent them.
         caller: the caller's raw Authorization header, which the receiver verifies again.
         worker: set for a request to the admission API.
+        wait_s: how long the receiver may hold it.
     """
 
     method: str
@@ -69,6 +71,7 @@ class RelayRequest:
     idempotency_key: str | None = None
     content_type: str = "application/json"
     worker: WorkerIdentity | None = None
+    wait_s: float = 0.0
 
 
 class Relay(Protocol):
@@ -165,7 +168,7 @@ class RelayClient:
         if voter not in self._urls:
             raise Unreachable(f"no address is configured for {voter}")
         # A reused connection can close mid-request. That must not leave the outcome of an operator's change unknown.
-        session = self._get_session(keep_alive=path in {WORKER_PATH, STATUS_PATH})
+        session = self._get_session(keep_alive=path in {WORKER_PATH, STATUS_PATH} or PREFER_HEADER in headers)
         failures = []
         for url in self._urls_of(voter):
             try:
@@ -207,7 +210,7 @@ class RelayClient:
         """Return an HTTP session; the first call creates it and installs redaction of aiohttp's logs."""
         if keep_alive not in self._sessions:
             redact_aiohttp_logs()
-            if keep_alive:  # callers limit these connections, which held polls occupy
+            if keep_alive:  # callers limit these connections, which held polls and reads occupy
                 connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or system_context())
             else:
                 connector = aiohttp.TCPConnector(force_close=True, ssl=self._tls or system_context())
@@ -233,6 +236,8 @@ def _headers_for(request: RelayRequest) -> dict[str, str]:
     }
     if request.idempotency_key is not None:
         headers[IDEMPOTENCY_HEADER] = request.idempotency_key
+    if request.wait_s:
+        headers[PREFER_HEADER] = f"wait={request.wait_s:.3f}"
     if request.worker is not None:
         headers[INSTANCE_HEADER] = request.worker.instance
         headers[CERTIFICATE_HEADER] = quote(request.worker.certificate)
@@ -271,6 +276,7 @@ def make_relay_handler(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Cal
                     idempotency_key=request.headers.get(IDEMPOTENCY_HEADER.lower()),
                     content_type=request.content_type,
                     worker=_worker_identity(request.headers) if request.path == WORKER_PATH else None,
+                    wait_s=request.wait_s,
                 )
             )
         except Problem as problem:

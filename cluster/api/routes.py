@@ -68,7 +68,7 @@ def cluster_routes(
         Route("GET", STATUS_PATH, serve_status),
         Route("GET", "/cluster/data/{table}", serve_table),
         Route("POST", REFUSALS_PATH, accept_refusals),
-        Route(ANY_METHOD, RELAY_PATH, make_relay_handler(relay)),
+        Route(ANY_METHOD, RELAY_PATH, make_relay_handler(relay), may_wait=True),
     ]
 
 

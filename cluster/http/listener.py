@@ -11,7 +11,7 @@ import ssl
 import traceback
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import BinaryIO, ClassVar, Final, NoReturn
 
@@ -30,6 +30,7 @@ from fencepost.cluster.http.pacing import Pacer
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, not_applied_problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
+from fencepost.cluster.http.waiters import CONNECTIONS_PER_WAITER, WaiterQuota, preferred_wait_s
 from fencepost.log import get_logger
 
 BODY_TIMEOUT_S: Final = 15.0
@@ -108,6 +109,7 @@ class Request:
         target: path and query exactly as sent, for a relay.
         address: the IP address that sent it; None if it was relayed or made in process.
         lacks_certificate: the listener requires a client certificate, and left that to a route with `checks_holder`.
+        wait_s: how long the handler may hold the request.
     """
 
     method: str
@@ -121,6 +123,7 @@ class Request:
     target: str = ""
     address: str | None = None
     lacks_certificate: bool = False
+    wait_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +148,7 @@ class Route:
     Attributes:
         checks_holder: the handler also gets requests without a client certificate, and must demand another proof.
         is_paced: a whole fleet may send it, or be answered, at once, so both are spread over loop iterations.
+        may_wait: it honours `Prefer: wait`. A held request counts toward the quota in `waiters`, and no other limit.
     """
 
     method: str
@@ -152,6 +156,7 @@ class Route:
     handler: Callable[[Request], Awaitable[Reply]]
     checks_holder: bool = False
     is_paced: bool = False
+    may_wait: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +238,8 @@ class Listener:
         self._max_header_bytes = max_header_bytes
         self._limits, self._pool, self._turned_away = limits, pool, turned_away
         self._limiter = RequestLimiter(limits, limited)
+        connections = limits.connections if pool is None else min(limits.connections, pool.per_listener)
+        self._waiters = WaiterQuota(connections // CONNECTIONS_PER_WAITER)
         self._pacer = Pacer(PACED_STEPS_PER_ITERATION)
         self._checking_holder = {
             (each.method, each.path) for each in routes if isinstance(each, Route) and each.checks_holder
@@ -366,8 +373,12 @@ class Listener:
             body = b"" if isinstance(route, SocketRoute) else await read_body(request, self._max_body_bytes)
         if isinstance(route, SocketRoute):
             return await _serve_socket(request, route, principal)
+        converted = _to_request(request, params, principal, body, lacks_certificate=lacks_certificate)
+        wait_s = preferred_wait_s(converted.headers.get("prefer", "")) if route.may_wait else 0.0
+        if wait_s and self._waiters.has_room(principal.account):
+            with self._waiters.admitted(principal.account):
+                return _to_response(await self._run_handler(route, replace(converted, wait_s=wait_s)))
         with self._limiter.admitted(principal.account):
-            converted = _to_request(request, params, principal, body, lacks_certificate=lacks_certificate)
             return _to_response(await self._run_handler(route, converted))
 
     async def _run_handler(self, route: Route, request: Request) -> Reply:

@@ -169,6 +169,7 @@ _MODULES: Final = (
     targets,
 )
 _VIA_OWNER: Final = {(each.method, each.path) for each in ENDPOINTS}
+_MAY_WAIT: Final = {(each.method, each.path) for each in ENDPOINTS if each.may_wait}
 _REQUEST_SCHEMAS: Final = msgspec.json.schema_components([each.body for each in OPERATIONS.values() if each.body])[1]
 
 
@@ -207,6 +208,8 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
     of_changes = (reason, "key_of_change" if operation.rehearses else "key") if operation.body else ()
     taken = [*map(_parameter, operation.in_path), *query_parameters(operation.query), *map(_parameter, of_changes)]
     taken.append(_parameter(MIN_VERSION_PARAMETER))
+    if (method, path) in _MAY_WAIT:
+        taken.append(_parameter("prefer"))
     return {
         "operationId": operation.name,
         "summary": operation.summary,

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from contracts.generator.parts import field_descriptions
+from fencepost.cluster.http.waiters import MAX_WAIT_S
 from fencepost.models.min_version import MIN_VERSION_PARAMETER
 from fencepost.models.queries import TIME
 from fencepost.runner.checkpoint.ops import VERSION
@@ -37,6 +38,10 @@ _MIN_VERSION: Final = (
     "The cluster version that the caller needs. A voter whose release does not support it responds with 400 and does "
     "nothing."
 )
+_PREFER: Final = (
+    f"`wait=SECONDS` holds the request, for at most {MAX_WAIT_S:g} s, until the work has finished or is Unknown. The "
+    "response may come earlier, so check its state."
+)
 _CLUSTER_VERSION: Final = {"type": "integer", "minimum": 1, "maximum": VERSION}
 KEYS: Final = {
     "key": ("Idempotency-Key", _FRESH, _UUID7),
@@ -54,6 +59,7 @@ def parameters() -> dict[str, dict[str, Any]]:
         ),
         ("query", {MIN_VERSION_PARAMETER: (MIN_VERSION_PARAMETER, _MIN_VERSION, _CLUSTER_VERSION)}),
         ("header", KEYS),
+        ("header", {"prefer": ("Prefer", _PREFER, _TEXT)}),
     )
     return {
         component: {

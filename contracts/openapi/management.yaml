@@ -979,6 +979,7 @@ paths:
       parameters:
       - $ref: '#/components/parameters/id'
       - $ref: '#/components/parameters/min_version'
+      - $ref: '#/components/parameters/prefer'
       responses:
         '200':
           description: Success.
@@ -2765,6 +2766,7 @@ paths:
           type: string
           minLength: 1
       - $ref: '#/components/parameters/min_version'
+      - $ref: '#/components/parameters/prefer'
       responses:
         '200':
           description: Success.
@@ -5016,6 +5018,14 @@ components:
       schema:
         type: string
         pattern: ^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$
+    prefer:
+      name: Prefer
+      in: header
+      required: false
+      description: '`wait=SECONDS` holds the request, for at most 5 s, until the work has finished or is Unknown.
+        The response may come earlier, so check its state.'
+      schema:
+        type: string
   headers:
     Fencepost-Stale:
       description: The owner was unreachable. The response reflects this voter's state at the given log index.

@@ -81,6 +81,7 @@ class Request:
         timeout_s: the longest silence.
         quiet_s: when the transport starts to probe the voters.
         has_min_version: a voter that is too old for this client must reject it (`voter_version`).
+        wait_s: as in `Call`. `held_for` applies it to one try.
     """
 
     voter: str
@@ -91,6 +92,7 @@ class Request:
     timeout_s: float = READ_TIMEOUT_S
     quiet_s: float = QUIET_S
     has_min_version: bool = False
+    wait_s: float = 0.0
 
     @property
     def http_target(self) -> str:
@@ -104,7 +106,14 @@ class Request:
     def of[T](cls, call: Call[T], key: str | None) -> Request:
         """Return the request for a call, without an address."""
         headers = {} if key is None else {"Idempotency-Key": key}
-        return cls("", "POST" if call.body else "GET", call.target, headers, call.body)
+        return cls("", "POST" if call.body else "GET", call.target, headers, call.body, wait_s=call.wait_s)
+
+    def held_for(self, wait_s: float) -> Request:
+        """Return this request with the preference to be held, during which silence is no sign of a fault."""
+        if not wait_s:
+            return self
+        headers = {**self.headers, "Prefer": f"wait={wait_s:.3f}"}
+        return replace(self, headers=headers, timeout_s=self.timeout_s + wait_s, quiet_s=self.quiet_s + wait_s)
 
 
 @dataclass(frozen=True, slots=True)

@@ -161,11 +161,12 @@ class _Budget:
         # Delays count in full, because a process that is stopping cuts them short.
         return self._total_s - max(self._mono_s() - self._started_s, self._slept_s)
 
-    @property
-    def try_s(self) -> float:
+    def next_try_s(self, wanted_wait_s: float) -> tuple[float, float]:
+        """Return how long the next try may be held, and its timeout after that."""
         if self.limits.is_interactive:
-            return self.limits.try_s
-        return min(self.limits.try_s, max(self.left_s, MIN_LAST_TRY_S))
+            return wanted_wait_s, self.limits.try_s
+        wait_s = max(0.0, min(wanted_wait_s, self.left_s))
+        return wait_s, min(self.limits.try_s, max(self.left_s - wait_s, MIN_LAST_TRY_S))
 
     def extend_to_settle(self) -> None:
         """Leave at least `settle_s`, once."""
@@ -225,9 +226,9 @@ class RetryEngine:
     def _try_each_address[T](self, tries: Tries[T], budget: _Budget, faults: list[Fault]) -> Steps[T | None]:
         """Return the first result of one round, or None. Append each try without a result to `faults`."""
         for url in self._selector.candidates():
-            outcome = yield from self._try(tries, url, budget.try_s)
+            outcome = yield from self._try(tries, url, budget)
             if isinstance(outcome, Fault) and _needs_confirmation(tries, outcome):
-                outcome = yield from self._try(tries, url, budget.try_s)
+                outcome = yield from self._try(tries, url, budget)
             if not isinstance(outcome, Fault):
                 return outcome
             faults.append(outcome)
@@ -244,10 +245,12 @@ class RetryEngine:
                 break
         return None
 
-    def _try[T](self, tries: Tries[T], url: str, timeout_s: float) -> Steps[T | Fault]:
+    def _try[T](self, tries: Tries[T], url: str, budget: _Budget) -> Steps[T | Fault]:
         """Send the call once, and record what that shows about its outcome and about the address."""
+        wait_s, timeout_s = budget.next_try_s(tries.request.wait_s)
+        request = replace(tries.request, voter=url, timeout_s=timeout_s)
         try:
-            response = yield from tries.exchange(replace(tries.request, voter=url, timeout_s=timeout_s))
+            response = yield from tries.exchange(request.held_for(wait_s))
             self._rank(url, response)
             if response is None:
                 return Fault(FaultKind.UNREACHABLE, url)

@@ -1,5 +1,6 @@
 """`fencepost logs` and `--wait`: read a job's output from its worker and follow it."""
 
+import math
 import re
 from argparse import Namespace
 from base64 import b64decode
@@ -53,25 +54,25 @@ def finished_attempts(run_id: str, shell: Shell) -> Collection[int]:
 def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
     """Print a run's output, progress and final state, skipping `earlier` attempts; return DONE if it succeeded.
 
-    Blocks, polling, until the run is no longer in progress. Any other final state returns REFUSED.
+    Blocks until the run is no longer in progress. Any other final state returns REFUSED.
     """
     shown, progress = set(earlier), _ProgressReporter(shell, set(earlier))
     streams: list[_Stream] = []
     open_streams: list[_Stream] = []
+    watcher = _RunWatcher(run_id, shell, sleep)
     while True:
-        run = _fetch_from_owner(run_id, shell, sleep)
+        run = watcher.fetch()
         launched = [n for n in permitted_attempts(run) if n not in shown]
         if launched:
             shown.add(launched[0])
             streams = _both_streams(_Attempt(shell, run_id, launched[0]))
             open_streams = [*streams]
         with suppress(Failure):  # the owner or worker is unreachable, so resume at the next poll; or it is a webhook
-            _follow(open_streams, sleep)
+            _follow(open_streams, watcher.pause)
         if run.state in IN_PROGRESS:
             progress.update(run, is_shown=_has_output(streams))
         elif not launched:
             break
-        sleep(POLL_S)
     last = run.attempts[-1] if run.attempts else None
     if loss := _describe_loss(streams):
         shell.warn(cell(loss))
@@ -85,14 +86,13 @@ def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earl
 
 def wait_for_first_attempt(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> Exit:
     """Wait for the first attempt, not for retries, and print its result; return DONE if it succeeded."""
-    progress = _ProgressReporter(shell)
+    progress, watcher = _ProgressReporter(shell), _RunWatcher(run_id, shell, sleep)
     while True:
-        run = _fetch_from_owner(run_id, shell, sleep)
+        run = watcher.fetch()
         finished = next((each for each in run.attempts if each.ended_at is not None), None)
         if finished is not None or run.state not in IN_PROGRESS:
             break
         progress.update(run)
-        sleep(POLL_S)
     if finished is None:
         shell.warn(f"{run.state} without an attempt; see `fencepost show {run_id}`")
         return Exit.REFUSED
@@ -146,13 +146,42 @@ class _ProgressReporter:
             self.shell.warn(f"waiting for {self.last_wait_reason}")
 
 
-def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> ShowForm:
+@dataclass(slots=True)
+class _RunWatcher:
+    """Reads a run once per `POLL_S`. The owner holds each read for that long, unless the run finishes."""
+
+    run_id: str
+    shell: Shell
+    sleep: Callable[[float], None]
+    next_read_s: float = -math.inf
+    finished: ShowForm | None = None
+
+    def fetch(self) -> ShowForm:
+        if self.finished is not None:
+            return self.finished
+        mono_s = self.shell.client.retry.mono_s
+        if (early_s := self.next_read_s - mono_s()) > 0:  # the last read was not held
+            self.sleep(early_s)
+        self.next_read_s = mono_s() + POLL_S
+        run = _fetch_from_owner(self.run_id, self.shell, self.sleep, wait_s=POLL_S)
+        self.finished = None if run.state in IN_PROGRESS else run
+        return run
+
+    def pause(self, delay_s: float) -> None:
+        """Wait between two reads of output, but only until the run finishes."""
+        if self.finished is None:
+            self.fetch()
+        else:
+            self.sleep(delay_s)
+
+
+def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None], wait_s: float = 0.0) -> ShowForm:
     """Fetch a run from the owner, since other voters may lag. Retries indefinitely, warning of a long outage."""
     client = replace(shell.client, allow_stale=False, retry=replace(shell.client.retry, total_s=0.0))
     since_ms, reported = shell.now_ms(), False
     while True:
         with suppress(NoResponse):
-            run = client.read(api.run(run_id)).value
+            run = client.read(replace(api.run(run_id), wait_s=wait_s)).value
             if reported:
                 shell.warn("reconnected to the owner")
             return run

@@ -5,7 +5,7 @@ as `remote`, to each voter at most once. Waiting and retrying are left to the ca
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from secrets import SystemRandom
 from typing import Final
 
@@ -18,6 +18,7 @@ from fencepost.client.retry_engine import Limits, RetryEngine, Tries
 from fencepost.cluster.http.listener import normalize_headers, read_body
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, malformed_request, unauthorized
 from fencepost.cluster.http.routing import RouteTable
+from fencepost.cluster.http.waiters import WaiterQuota, preferred_wait_s
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 
@@ -43,6 +44,7 @@ class ApiProxy:
     """Forwards API requests to the first voter that can answer them."""
 
     voters: AsyncClient
+    waiters: WaiterQuota
 
     async def handle(self, request: web.Request) -> web.Response:
         """Forward an allowed API request to the voters and return the response, with selected headers.
@@ -54,11 +56,20 @@ class ApiProxy:
             headers = _forwarded_headers(normalize_headers(request))
             _require_remote_route(method, request.rel_url)
             body = await read_body(request, MAX_BODY_BYTES)
-            response = await self._forward(Request("", method, request.rel_url.raw_path_qs, headers, body))
+            forwarded = Request("", method, request.rel_url.raw_path_qs, headers, body)
+            response = await self._forward_held(forwarded, preferred_wait_s(request.headers.get("Prefer", "")))
         except Problem as problem:
             return _error_response(problem)
         kept = {name: response.headers[name] for name in _RESPONSE_HEADERS if name in response.headers}
         return web.Response(status=response.status, headers=kept, body=response.body)
+
+    async def _forward_held(self, request: Request, wait_s: float) -> Response:
+        """Forward a request with its preference to wait, unless waiters already have their share of the connections."""
+        caller = request.headers["Authorization"]
+        if not (wait_s and self.waiters.has_room(caller)):
+            return await self._forward(request)
+        with self.waiters.admitted(caller):
+            return await self._forward(replace(request, wait_s=wait_s))
 
     async def _forward(self, request: Request) -> Response:
         """Return the most useful response of one round over the voters; raise a 503 `Problem` if none is true."""

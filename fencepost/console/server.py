@@ -11,6 +11,7 @@ import structlog
 
 from fencepost.client.aio import async_client
 from fencepost.cluster.http.listener import bind_socket
+from fencepost.cluster.http.waiters import WaiterQuota
 from fencepost.config.address import bracketed
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.access.links import SignInLinks
@@ -56,15 +57,15 @@ async def _serve(config: ConsoleConfig) -> None:
         async with async_client(selector) as voters, async_client(selector, MAX_PROXIED) as proxied:
             encrypted = config.encrypted or config.tls is not None
             stores = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
+            max_connections = min(MAX_CONNECTIONS, reserve_connections() // _FILES_PER_CONNECTION)
             site = Site(
                 config=config,
                 auth=Authenticator(voters, *stores, clock.wall_ms, f"fencepost-{port}", encrypted, config.token_header),
                 renderer=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
                 keys=FormKeys(lambda: uuid7(clock.wall_ms(), randomness)),
-                proxy=ApiProxy(proxied) if config.api else None,
+                proxy=ApiProxy(proxied, WaiterQuota(min(max_connections, MAX_PROXIED) // 2)) if config.api else None,
             )
-            max_connections = min(MAX_CONNECTIONS, reserve_connections() // _FILES_PER_CONNECTION)
             async with ConsoleListener(site.app(), max_connections).serving(
                 socket, None if config.tls is None else config.tls.context
             ):

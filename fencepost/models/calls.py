@@ -11,12 +11,17 @@ import msgspec
 
 @dataclass(frozen=True)
 class Call[T]:
-    """A request and the type of its response. Query parameters that are None or False are omitted."""
+    """A request and the type of its response. Query parameters that are None or False are omitted.
+
+    Attributes:
+        wait_s: how long the owner may hold the read of a job or run that is in progress.
+    """
 
     path: str
     model: type[T]
     query: Mapping[str, str | int | None] = field(default_factory=dict)
     body: bytes = field(default=b"", repr=False)
+    wait_s: float = 0.0
 
     @property
     def target(self) -> str:

@@ -37,6 +37,7 @@ from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
 from fencepost.runner.owner.pacing import Turnover
 from fencepost.runner.owner.quarantine import Quarantine, plan_key
 from fencepost.runner.owner.retention import RetentionScan
+from fencepost.runner.owner.row_waiters import RowWaiters
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.owner.trusted_time import MAX_TRUSTED_OUTAGE_MS, TimeEstimate, with_step_accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
@@ -124,6 +125,7 @@ class OwnedEpoch:
     quarantine: Quarantine = field(default_factory=Quarantine)
     batch_limit: int = MIN_BATCH_OPS
     cluster_version: int = LOWEST_RUNNING_VERSION
+    waiters: RowWaiters = field(default_factory=RowWaiters)
 
     # Planning runs
     fire_times: NextFireTimes = field(init=False)
@@ -215,7 +217,8 @@ class OwnedEpoch:
         return due
 
     def invalidate_reads(self, op: Op, result: OpResult) -> None:
-        """Drop what turns remember of the rows that an operation has changed."""
+        """Drop what turns remember of the rows that an operation has changed, and wake the reads held for them."""
+        self.waiters.wake(result.changed)
         self.set_aside.record_changes(result.changed)
         if type(op) is SubmitJob and result.kind == "done":
             self.scopes.invalidate(unless_known=WorkScope(op.spec.pool, kind_of(op.spec.target), op.spec.namespace))
@@ -339,8 +342,9 @@ class OwnedEpoch:
         return {name: self.history.reports[name] for name, each in contacts.items() if each and not each.revoked}
 
     def end(self) -> None:
-        """Stop proposing under this epoch, and wake the held polls: another voter answers them from now on."""
+        """Stop proposing under this epoch, and wake held polls and reads: another voter answers them from now on."""
         self.ended = True
+        self.waiters.wake_all()
         self.workers.polls.wake_all()
 
 

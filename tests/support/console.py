@@ -14,6 +14,7 @@ from fencepost.client.aio import AsyncClient
 from fencepost.client.messages import Request, Response, ResponseLost
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import bind_socket
+from fencepost.cluster.http.waiters import WaiterQuota
 from fencepost.config.address import Address
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.access.links import SignInLinks
@@ -132,7 +133,7 @@ async def serve_console(client, wall_ms, config=CONFIG, *, api=False):
             renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             keys=FormKeys(lambda: uuid7(wall_ms(), randomness)),
-            proxy=ApiProxy(client) if api else None,
+            proxy=ApiProxy(client, WaiterQuota(2)) if api else None,
         )
         with bind_socket("console", "127.0.0.1", 0) as socket:
             async with ConsoleListener(site.app(), MAX_CONNECTIONS).serving(socket, None, shutdown_s=0.1):

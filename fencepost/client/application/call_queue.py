@@ -9,6 +9,8 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 MAX_ACTIVE_CALLS: Final = 100
+MAX_HELD_READS: Final = 100
+"""In addition, so that waiting for jobs delays no other call."""
 
 
 class CallQueue:
@@ -18,6 +20,7 @@ class CallQueue:
         # Reentrant, because the garbage collector may close an abandoned call while this thread holds the lock.
         self._lock = threading.RLock()
         self._active = set[Future[None]]()
+        self._held = set[Future[None]]()
         self._waiting = OrderedDict[Future[None], None]()
 
     def join(self, turn: Future[None]) -> bool:
@@ -29,10 +32,19 @@ class CallQueue:
             self._waiting[turn] = None
             return False
 
+    def join_held(self, turn: Future[None]) -> bool:
+        """Return whether a read may be held. If so, it starts at once."""
+        with self._lock:
+            if len(self._held) >= MAX_HELD_READS:
+                return False
+            self._held.add(turn)
+            return True
+
     def leave(self, turn: Future[None]) -> None:
         """Stop waiting, or pass the turn to the call that has waited longest."""
         with self._lock:
             self._waiting.pop(turn, None)
+            self._held.discard(turn)
             self._active.discard(turn)
             if not self._waiting or len(self._active) >= MAX_ACTIVE_CALLS:
                 return

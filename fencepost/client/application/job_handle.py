@@ -95,7 +95,7 @@ class HandleOperations:
         return self.operations.retrier.change(CANCEL_JOB.call(self.name), key)
 
     def wait(self, timeout: Duration | None = None) -> Steps[JobStatus]:
-        """Wait until the job finishes, successfully or not. It polls and raises as `Client.wait` does."""
+        """Wait until the job finishes, successfully or not. It waits and raises as `Client.wait` does."""
         return self.operations.poll(self._read(), f"job {self.name.id!r}", timeout, existed=self.existed)
 
     def _read(self) -> Read[JobStatus]:

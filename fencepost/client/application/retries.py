@@ -5,7 +5,7 @@ import secrets
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -138,12 +138,19 @@ class Retrier:
 
         The wait counts against the client's timeout only while the cluster is unavailable. Any number of calls can
         then succeed, and during an outage they all fail after one timeout instead of one for each turn.
+
+        A held read needs no turn, and its hold does not count either. If too many are held, it is an ordinary read.
         """
         availability = self._changes if tries.is_change else self._reads
+        held_total_s = min(self._timeout_s + tries.request.wait_s, within_s)
         if self._queues is None:
-            return (yield from self._retry(tries, min(self._timeout_s, within_s), availability))
+            return (yield from self._retry(tries, held_total_s, availability))
         queue, turn, queued_s = self._queues.current(), Future[None](), self.mono_s()
         try:
+            if tries.request.wait_s:
+                if queue.join_held(turn):
+                    return (yield from self._retry(tries, held_total_s, availability))
+                tries.request = replace(tries.request, wait_s=0.0)
             if queue.join(turn):
                 return (yield from self._retry(tries, min(self._timeout_s, within_s), availability))
             yield Queued(turn, None if within_s == math.inf else max(within_s, MIN_LAST_TRY_S))

@@ -154,6 +154,10 @@ class Owner(Protocol):
         """Enqueue several ops and return their results in order; raises like `submit`."""
         ...
 
+    async def wait_for_change(self, keys: Collection[str]) -> bool:
+        """Wait until a command changes one of these rows. Return False as soon as this voter is not the owner."""
+        ...
+
     async def read_output(
         self, worker: str, attempt_key: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
     ) -> OutputPiece:

@@ -63,11 +63,19 @@ class ReadContext:
         return self.owner.fleet(queries.drained_workers(db)).diagnose
 
 
+AwaitedRows = Callable[[sqlite3.Connection, ReadContext], tuple[str, ...] | Sliced[tuple[str, ...]]]
+
+
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A query that returns the response or raises a `Problem`. It may also return a lazy `Page`, or be `Sliced`."""
+    """A query that returns the response or raises a `Problem`. It may also return a lazy `Page`, or be `Sliced`.
+
+    Attributes:
+        awaited_rows: returns the keys, as in `OpResult.changed`, for which a held read still waits.
+    """
 
     query: Callable[[sqlite3.Connection, ReadContext], object]
+    awaited_rows: AwaitedRows = lambda *_: ()
 
     @classmethod
     def of_tables(cls, query: Callable[[sqlite3.Connection], object]) -> Self:

@@ -30,6 +30,7 @@ class Endpoint:
         responses: the possible types of a 200.
         precondition: checks the built operation before it is submitted, or raises a `Problem`.
         known_refusal: returns the state machine's refusal if that is certain without a log entry.
+        may_wait: its `Read` has `awaited_rows`, so a caller may ask to be held.
     """
 
     method: str
@@ -40,6 +41,7 @@ class Endpoint:
     body: type | None = None
     precondition: Precondition | None = None
     known_refusal: KnownRefusal | None = None
+    may_wait: bool = False
 
 
 class Router:
@@ -48,14 +50,18 @@ class Router:
     def __init__(self) -> None:
         self.endpoints: list[Endpoint] = []
 
-    def get[Q: Struct](self, route: ReadRoute[..., Q, Any]) -> Callable[[Callable[[Request, Q], ParsedRequest]], Parse]:
+    def get[Q: Struct](
+        self, route: ReadRoute[..., Q, Any], *, may_wait: bool = False
+    ) -> Callable[[Callable[[Request, Q], ParsedRequest]], Parse]:
         """Return a decorator that registers a request parser, which is also given the validated query."""
 
         def register(parse: Callable[[Request, Q], ParsedRequest]) -> Parse:
             def parse_with_query(request: Request) -> ParsedRequest:
                 return parse(request, decode_query(request, route.query))
 
-            return self._add(Endpoint("GET", route.path, parse_with_query, (route.model,), route.query))
+            return self._add(
+                Endpoint("GET", route.path, parse_with_query, (route.model,), route.query, may_wait=may_wait)
+            )
 
         return register
 

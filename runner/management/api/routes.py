@@ -67,7 +67,10 @@ def management_routes(management: Management) -> list[Route]:
         Route("GET", "/healthz", probes.get_healthz),
         Route("GET", "/readyz", partial(probes.get_readyz, management)),
         Route("GET", "/v1/backup", partial(get_backup, management)),
-        *(Route(each.method, each.path, partial(management.answer, each)) for each in ENDPOINTS),
+        *(
+            Route(each.method, each.path, partial(management.answer, each), may_wait=each.may_wait)
+            for each in ENDPOINTS
+        ),
     ]
     return [unless_retired(checking_min_version(route), management.node) for route in routes]
 
@@ -199,6 +202,7 @@ class RelayHandler:
                 body=relayed.body,
                 content_type=relayed.content_type,
                 principal=principal,
+                wait_s=relayed.wait_s,
             ),
         )
 

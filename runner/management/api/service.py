@@ -44,6 +44,7 @@ from fencepost.runner.management.api.bulk.batch_budget import BatchBudget
 from fencepost.runner.management.api.deployment.namespace_locks import NamespaceLocks
 from fencepost.runner.management.api.deployment.partial_apply import reject_partial_apply
 from fencepost.runner.management.api.deployment.refusal_reports import RefusalReports
+from fencepost.runner.management.api.held_reads import hold
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
     operation_of,
@@ -151,7 +152,8 @@ class Management:
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
         """Handle a management request as the owner, or relay it. A read falls back to this voter's stale tables.
 
-        Blocks: for a read at most `BARRIER_TIMEOUT_S` or the relay's limit; for a change until its outcome is known or lost.
+        Blocks: for a read at most `BARRIER_TIMEOUT_S` and its `wait_s`, or the relay's limit; for a change until its
+            outcome is known or lost.
         Idempotent: a change is, by its key.
 
         Raises:
@@ -177,7 +179,7 @@ class Management:
             raise unavailable(f"{self.name} does not own the checkpoint")
         if not isinstance(parsed, Read):
             return await self._answer_as_owner(endpoint, parsed, request)
-        reply = await self._read_as_owner(parsed, request.principal)
+        reply = await self._read_as_owner(parsed, request)
         if reply is None:
             raise unavailable(f"{self.name} could not confirm that it still leads")
         return reply
@@ -197,7 +199,7 @@ class Management:
         owner = self.owner.owner()
         reply = await self._read_at_owner(parsed, request)
         if reply is None and self.owner.owner() != owner:
-            reply = await self._read_at_owner(parsed, request)
+            reply = await self._read_at_owner(parsed, replace(request, wait_s=0.0))  # it may have been held already
         if reply is not None:
             return reply
         status = self.node.status()
@@ -211,14 +213,22 @@ class Management:
 
     async def _read_at_owner(self, parsed: Read, request: Request) -> Reply | None:
         if self.owner.is_owner:
-            return await self._read_as_owner(parsed, request.principal)
+            return await self._read_as_owner(parsed, request)
         reply = await self.read_through_owner(request)
         return None if reply is None else _marked_relayed(reply)
 
-    async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
-        """Answer linearizably; None if this voter cannot confirm that it still leads."""
+    async def _read_as_owner(self, parsed: Read, request: Request) -> Reply | None:
+        """Answer linearizably; None if this voter cannot confirm that it still leads.
+
+        A held read needs no second confirmation: every later committed state was also current during the request.
+        """
+        reader, until_s = self.reader(request.principal), self.clock.mono_s() + request.wait_s
+        if not await self.confirm_leadership():
+            return None
+        if request.wait_s:
+            await hold(reader, parsed.awaited_rows, until_s - self.clock.mono_s())
         with naming_hold(self):  # a dry run is refused as its change would be
-            return await self.reader(principal).reply(parsed) if await self.confirm_leadership() else None
+            return await reader.reply(parsed)
 
     async def confirm_leadership(self) -> bool:
         """Confirm leadership within `BARRIER_TIMEOUT_S`. On success the tables contain every committed change."""
@@ -503,4 +513,5 @@ def _relay_request(request: Request) -> RelayRequest:
         body=request.body,
         idempotency_key=request.headers.get("idempotency-key"),
         content_type=request.content_type or "application/json",
+        wait_s=request.wait_s,
     )

@@ -169,6 +169,19 @@ def test_wait_prints_both_streams_or_why_there_is_no_output(
     assert captured.err == f"done\nrun_id: r1\n{err}fencepost: {state}; see `fencepost show r1`\n"
 
 
+@pytest.mark.parametrize("unheld_reads", [0, 3])
+def test_wait_sleeps_only_after_a_read_that_was_not_held(tmp_path, monkeypatch, unheld_reads):
+    slept_s = []
+    clock = SimpleNamespace(sleep=slept_s.append, monotonic=lambda: sum(slept_s), time_ns=lambda: 0)
+    monkeypatch.setattr(remote, "time", clock)
+    pending = responds(ShowForm, {"state": "Pending", "attempts": []})
+    ended = responds(ShowForm, {"state": "Succeeded", "attempts": [{"n": 2, "permit": 7}]})
+    script = (responds(Triggered, {"run_id": "r1"}), *[pending] * unheld_reads, ended, piece(b""), piece(b""))
+    with ScriptedVoter(*script) as voter:
+        assert main(["trigger", "ops/disk", "--wait", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert (slept_s, voter.requests[1].headers["prefer"]) == ([0.5] * unheld_reads, "wait=0.500")
+
+
 def test_waiting_for_a_rerun_shows_only_the_new_attempt_and_ignores_stale_voters(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

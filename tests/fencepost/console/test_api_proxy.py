@@ -9,6 +9,7 @@ from aiohttp import test_utils, web
 from yarl import URL
 
 from fencepost.client.aio import async_client
+from fencepost.cluster.http.waiters import WaiterQuota
 from fencepost.console import api_proxy
 from fencepost.console.access import links
 from fencepost.failover.selector import VoterSelector
@@ -33,11 +34,11 @@ LOCAL_ONLY = re.compile(
 
 
 @asynccontextmanager
-async def proxy_to(*urls):
+async def proxy_to(*urls, max_waiters=2):
     """Yield a function that sends a request through a proxy and returns the complete response."""
     async with async_client(VoterSelector(urls, float)) as voters, aiohttp.ClientSession() as http:
         app = web.Application()
-        app.router.add_route("*", "/{route:.*}", api_proxy.ApiProxy(voters).handle)
+        app.router.add_route("*", "/{route:.*}", api_proxy.ApiProxy(voters, WaiterQuota(max_waiters)).handle)
         async with test_utils.TestServer(app) as server:
 
             async def send(method, target, headers=CALLER, **more):
@@ -55,6 +56,14 @@ async def test_only_schedule_run_and_status_routes_are_forwarded():
             body = await (await send(method, re.sub("[{}]", "", path))).json()
             code = "local_only" if LOCAL_ONLY.match(path) else "service_unavailable"
             assert (body["code"], body["certainty"]) == (code, "not_done"), path
+
+
+@pytest.mark.parametrize(("max_waiters", "forwarded"), [(2, "wait=5.000"), (0, None)])
+async def test_the_preference_to_wait_is_forwarded_within_the_quota(max_waiters, forwarded):
+    with ScriptedVoter(responds_json(200, {})) as voter:
+        async with proxy_to(voter.url, max_waiters=max_waiters) as send:
+            assert (await send("GET", "/v1/runs/r1", CALLER | {"Prefer": "wait=60"})).status == 200
+    assert voter.requests[0].headers.get("prefer") == forwarded
 
 
 async def test_rejected_requests_reach_no_voter():

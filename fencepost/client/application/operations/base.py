@@ -3,7 +3,7 @@
 import logging
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, TypeAlias, TypeVar
 
 from fencepost.client.application.arguments import Duration, to_seconds
@@ -26,6 +26,10 @@ Pages: TypeAlias = Callable[[str | None], Page[T]]
 FINISHED: Final = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped"})
 FIRST_POLL_S: Final = 0.05
 MAX_POLL_S: Final = 2.0
+HOLD_S: Final = 2.0
+"""How long the owner holds each read. A hung voter is noticed only after that."""
+HOLD_IN_TASK_S: Final = 0.5
+"""Shorter, because a task notices a stop request only between reads."""
 PAGE_ROWS: Final = 200
 
 
@@ -47,17 +51,22 @@ class BaseOperations:
     def poll[Status: (JobForm, ShowForm)](
         self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
     ) -> Steps[Status]:
-        """Repeat a read with backoff until its state is final. Raises like `Client.wait`, naming `subject`."""
+        """Repeat a held read until its state is final. Raises like `Client.wait`, naming `subject`.
+
+        Reads that return early are repeated with backoff. A voter holds none beyond its quota or before release 0.13.0.
+        """
         mono_s, delay_s = self.retrier.mono_s, FIRST_POLL_S
         deadline_s = math.inf if timeout is None else mono_s() + to_seconds("timeout", timeout)
         run = interruptible_run()
+        call = replace(call, wait_s=HOLD_S if run is None else HOLD_IN_TASK_S)
         while True:
             if run is not None:
                 run.raise_if_cancelled()
+            sent_s = mono_s()
             try:
-                status = (yield from self.retrier.read(call, deadline_s - mono_s())).value
+                status = (yield from self.retrier.read(call, deadline_s - sent_s)).value
             except Unavailable as error:
-                last_seen, delay_s = str(error), MAX_POLL_S
+                last_seen = str(error)
             except NotFound as error:
                 if not existed:
                     raise
@@ -65,15 +74,14 @@ class BaseOperations:
                 raise OutcomeUnknown(message, code=error.code, status=error.status) from error
             else:
                 existed = True
-                if status.state in FINISHED:
+                if _has_finished(subject, status):
                     return status
-                if status.state == "Unknown":
-                    raise _unknown_run_error(subject, status)
                 last_seen = f"it is {status.state}"
             if (left_s := deadline_s - mono_s()) <= 0:
                 raise WaitTimeout(f"timed out waiting for {subject}: {last_seen}")
-            yield min(delay_s, left_s)
-            delay_s = min(1.5 * delay_s, MAX_POLL_S)
+            if mono_s() - sent_s < call.wait_s / 2:
+                yield min(delay_s, left_s)
+                delay_s = min(1.5 * delay_s, MAX_POLL_S)
 
     def _log_unfinished(self, call: Read[UnfinishedForm]) -> Steps[None]:
         """Log the number of required runs that a list of outstanding work leaves out, if there are any."""
@@ -87,8 +95,11 @@ def read_rows[T](retrier: Retrier, call: Read[T]) -> Steps[Result[T]]:
     return retrier.read(call.with_query(limit=PAGE_ROWS))
 
 
-def _unknown_run_error(subject: str, status: JobForm | ShowForm) -> OutcomeUnknown:
+def _has_finished(subject: str, status: JobForm | ShowForm) -> bool:
+    """Return whether the work has finished; raise `OutcomeUnknown` if it is Unknown."""
+    if status.state != "Unknown":
+        return status.state in FINISHED
     message = f"{subject} may have run or may still be running"
     if status.idempotent is True:
         message += "; it is idempotent, so a retry may follow once its stop is confirmed, and you can wait again"
-    return OutcomeUnknown(f"{message}; see `fencepost show {status.run_id}`", code="run_unknown")
+    raise OutcomeUnknown(f"{message}; see `fencepost show {status.run_id}`", code="run_unknown")

@@ -72,8 +72,8 @@ class RunOperations(BaseOperations):
     def wait(self, run_id: str, timeout: Duration | None = None) -> Steps[RunStatus]:
         """Wait until a run finishes, successfully or not.
 
-        It polls at least every 2 seconds, and continues through outages and while the run is Cancelling. Before you
-        resubmit Cancelled work, check `started` and `reported_result`; Quiesced work may have finished.
+        It returns as soon as the result is committed, and continues through outages and while the run is Cancelling.
+        Before you resubmit Cancelled work, check `started` and `reported_result`; Quiesced work may have finished.
 
         Raises:
             WaitTimeout: `timeout` has passed. The run continues.

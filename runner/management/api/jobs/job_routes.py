@@ -49,6 +49,7 @@ from fencepost.runner.management.api.access.permissions import (
 from fencepost.runner.management.api.deployment.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.held_reads import awaited_rows_of
 from fencepost.runner.management.api.jobs.same_job import find_same_job
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import TITLES, not_found
@@ -140,13 +141,27 @@ def _invalid_job(error: InvalidDefinition) -> Problem:
     return Problem(422, TITLES[422], f"Invalid job: {'.'.join(map(str, error.keys))}: {error}.", "not_done")
 
 
-@router.get(GET_JOB)
+@router.get(GET_JOB, may_wait=True)
 def get_job(request: Request, query: JobQuery) -> ParsedRequest:
     def read(db: sqlite3.Connection, context: ReadContext) -> JobForm:
         commit, diagnose, is_running = context.commit(db), context.diagnoser(db), context.owner.is_still_running
         return find_job(db, request.principal, query.namespace, query.id, commit, diagnose, is_running)
 
-    return Read(read)
+    def awaited_rows(db: sqlite3.Connection, _: ReadContext) -> tuple[str, ...]:
+        job = _visible_job(db, request.principal, query.namespace, query.id)
+        run_id = job.run_id(queries.head(db).cluster_id)
+        if job.is_scheduled:
+            return f"schedule:{job.spec.schedule_id}", f"run:{run_id}"
+        return awaited_rows_of(queries.run(db, run_id))
+
+    return Read(read, awaited_rows)
+
+
+def _visible_job(db: sqlite3.Connection, principal: Principal, namespace: str, caller_id: str) -> job_rows.Job:
+    job = job_rows.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
+    if job is None:
+        raise not_found("job", f"{namespace}/{caller_id}")
+    return job
 
 
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
@@ -190,9 +205,7 @@ def find_job(
     is_running: IsStillRunning = without_polls,
 ) -> JobForm:
     """Return the job with the ID `caller_id`; raise a 404 if it is missing or hidden from the principal."""
-    job = job_rows.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
-    if job is None:
-        raise not_found("job", f"{namespace}/{caller_id}")
+    job = _visible_job(db, principal, namespace, caller_id)
     form = job_form(db, queries.head(db).cluster_id, job, principal, is_running, version=commit.version)
     target = queries.verified_target(db, job.spec.schedule_id, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:

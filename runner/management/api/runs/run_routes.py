@@ -68,6 +68,7 @@ from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.access.permissions import may_read_output, redact_output, visible_run
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.held_reads import awaited_rows_of
 from fencepost.runner.management.api.outstanding.outstanding_params import with_arguments, with_params
 from fencepost.runner.management.api.parameters import (
     body_without_query,
@@ -121,7 +122,7 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
     )
 
 
-@router.get(GET_RUN)
+@router.get(GET_RUN, may_wait=True)
 def get_run(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request for one run's details: by ID, unique ID suffix, or NAMESPACE/NAME for a schedule's latest run."""
     principal = request.principal
@@ -133,7 +134,11 @@ def get_run(request: Request, _: NoQuery) -> ParsedRequest:
         (counted,) = yield from count_queues(principal, [form])
         return counted
 
-    return Read(show)
+    def awaited_rows(db: sqlite3.Connection, _: ReadContext) -> Sliced[tuple[str, ...]]:
+        db, run_id = yield from resolve_run(db, principal, request.params["id"])
+        return awaited_rows_of(visible_run(db, principal, run_id))
+
+    return Read(show, awaited_rows)
 
 
 @router.get(READ_OUTPUT)

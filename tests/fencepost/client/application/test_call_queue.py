@@ -19,6 +19,7 @@ from tests.support.responses import complete
 TURNS, CALLS, TIMEOUT_S = 2, 100, 30
 ACCEPTED = Response(200, {}, json.dumps(complete(JobChanged, {})).encode())
 PENDING = Response(200, {}, json.dumps(complete(JobForm, {"state": "Pending"})).encode())
+SUCCEEDED = Response(200, {}, json.dumps(complete(JobForm, {"state": "Succeeded"})).encode())
 DISK_FULL = Response(503, {}, b'{"certainty": "not_done", "detail": "the disk is full"}')
 
 
@@ -146,7 +147,31 @@ def test_wait_gives_up_its_turn_between_polls(run):
     run(send, scenario)
 
 
-def test_wait_keeps_its_timeout_behind_other_calls(run):
+def test_held_reads_delay_no_other_call_and_those_beyond_the_limit_poll(run, monkeypatch):
+    monkeypatch.setattr("fencepost.client.application.call_queue.MAX_HELD_READS", 3)
+    held, most_held = set(), []
+
+    async def send(request):
+        if "Prefer" in request.headers:
+            held.add(token := object())
+            most_held.append(len(held))
+            await asyncio.sleep(2)
+            held.remove(token)
+        return ACCEPTED if request.body else PENDING if asyncio.get_running_loop().time() < 20 else SUCCEEDED
+
+    async def scenario(client):
+        waits = [asyncio.create_task(client.job("a", namespace="shop").wait()) for _ in range(10)]
+        await asyncio.sleep(9)
+        async with asyncio.timeout(0.001):
+            await client.submit("mail", namespace="shop", id="b")
+        return {each.state for each in await asyncio.gather(*waits)}
+
+    assert (run(send, scenario)[0], max(most_held)) == ({"Succeeded"}, 3)
+
+
+def test_wait_keeps_its_timeout_behind_other_calls(run, monkeypatch):
+    monkeypatch.setattr("fencepost.client.application.call_queue.MAX_HELD_READS", 0)
+
     async def scenario(client):
         submitting = asyncio.create_task(submit_all(client))
         await asyncio.sleep(1)

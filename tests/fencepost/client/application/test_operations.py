@@ -222,6 +222,33 @@ def test_wait_stops_at_its_timeout(reply):
     assert script.now_s == pytest.approx(5)
 
 
+def test_held_reads_follow_each_other_at_once_and_end_at_the_timeout():
+    script, held_s = Script(), []
+    waiting = HandleOperations(script.operations, JobName("shop", "Order-42")).wait(4.5)
+
+    def hold_each(request):
+        while True:
+            held_s.append(float(request.headers["Prefer"].removeprefix("wait=")))
+            assert min(request.quiet_s, request.timeout_s) > held_s[-1]
+            script.now_s += held_s[-1]
+            request = waiting.send(ok(JobForm, state="Active"))
+
+    with pytest.raises(WaitTimeout):
+        hold_each(next(waiting))
+    assert held_s == [2, 2, 0.5]
+
+
+def test_wait_backs_off_from_a_voter_that_holds_nothing():
+    script = Script(ok(JobForm, state="Active"))
+    with pytest.raises(WaitTimeout):
+        script.wait(60)
+    assert len(script.sent) < 40
+
+
+def test_status_is_not_held():
+    assert "Prefer" not in next(HandleOperations(Script().operations, JobName("shop", "a")).status()).headers
+
+
 @pytest.mark.parametrize("setting", [{}, {"idempotent": False}, {"idempotent": True}])
 def test_wait_does_not_return_an_unknown_run_as_finished(setting):
     with pytest.raises(OutcomeUnknown) as unknown:
