@@ -11633,7 +11633,7 @@ components:
           - $ref: '#/components/schemas/WaitingForm'
           - type: 'null'
         uncertainty:
-          description: '`unknown_because` as paragraphs, without the attest command.'
+          description: '`unknown_because` as paragraphs.'
           type: array
           items:
             type: string
@@ -11641,7 +11641,7 @@ components:
           description: present if the last attempt awaits an attestation, but its own process is known to be dead.
           type: boolean
         uncertainty_summary:
-          description: '`uncertainty` without permits, routine reports and the next step; omitted if that is empty.'
+          description: '`uncertainty` without the check to make before an attestation; omitted if that is empty.'
           type: array
           items:
             type: string

@@ -77,13 +77,6 @@ def _was_found_stopped(attempt: UnknownForm | AttemptInFull) -> bool:
     return has_proof_of_stop(attempt) and not any(each.reason == "interrupted" for each in attempt.reports)
 
 
-def has_exited(row: UnknownForm, status: StatusForm | None) -> bool:
-    """Return whether the owner's list of workers is known, and lacks the incarnation that ran the attempt."""
-    if status is None or status.workers is None:
-        return False
-    return all((each.name, each.incarnation) != (row.worker, row.incarnation) for each in status.workers)
-
-
 def preview_host(host: str, rows: Iterable[UnknownForm], status: StatusForm | None) -> HostPreview:
     """Divide the host's attempts among `rows`. `status` has the owner's list of workers, if that is available."""
     workers = [each for each in status.workers or () if not health.is_out_of_contact(each, status)] if status else []

@@ -20,11 +20,11 @@ def distinct_queues(queues: Iterable[QueuedRuns | UnsetType]) -> list[QueuedRuns
 def preview_queues(attested: Sequence[ShowForm | UnknownForm]) -> Iterator[str]:
     """Yield the lines that name or count the runs which would start, given the runs or attempts to attest."""
     if retried := [each for each in attested if each.will_retry]:
-        yield f"Attesting retries {plural(len(retried), 'idempotent run')}:"
+        yield f"Confirming the stop retries {plural(len(retried), 'run')}:"
         yield from (f"  {cell(each.run_id)} ({cell(printed_name(each))})" for each in retried)
     for queue in distinct_queues(each.queued for each in attested):
         runs = f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)}"
-        yield f"Attesting lets {runs} start. First cancel any whose work was done by hand:"
+        yield f"Confirming the stop lets {runs} start. First cancel any whose work was done by hand:"
         yield from name_runs(queue)
     for sentence in preview_pools(attested):
         yield f"{sentence} See `fencepost runs --state Pending`."
@@ -35,7 +35,7 @@ def preview_pools(attested: Sequence[ShowForm | UnknownForm]) -> Iterator[str]:
     counts = {queue.pool: queue.count for each in attested if isinstance(queue := each.pool_queue, PoolQueue)}
     for pool, count in counts.items():
         runs = f"its {plural(count, 'Pending run')}" if count else "Pending runs of other namespaces"
-        yield f"Attesting frees capacity in the full pool {cell(pool)}, so {runs} may start."
+        yield f"Confirming the stop frees a slot in the full pool {cell(pool)}, so {runs} may start."
 
 
 def name_runs(queue: QueuedRuns) -> Iterator[str]:

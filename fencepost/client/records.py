@@ -16,6 +16,15 @@ from fencepost.models.wording import NOT_RETRIED
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
 
 IN_PROGRESS: Final = frozenset({"Pending", "Active", "Cancelling"})
+_REASON_WORDS: Final = {
+    "incarnation_replaced": "worker crashed",
+    "worker_out_of_contact": "worker out of contact",
+    "cannot_tell": "result lost",
+    "not_held": "result lost",
+    "stop_deadline": "stop not confirmed",
+    "unresolved": "stop not confirmed",
+    "proved_quiet": "stop confirmed",
+}
 
 
 def schedule_of(run: AnyRun) -> str:
@@ -62,6 +71,11 @@ def last_due(run: AnyRun) -> str:
 def occurrence_count(run: AnyRun) -> int:
     """Return the size of a skipped range, or 1 for a run."""
     return run.count if isinstance(run, RangeForm) else 1
+
+
+def describe_reason(reason: str) -> str:
+    """Return plain words for the codes of a crash. Other codes explain themselves, and filters take them."""
+    return _REASON_WORDS.get(reason, reason)
 
 
 def may_have_run_despite_skip(row: AnyRun) -> bool:

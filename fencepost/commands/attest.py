@@ -61,7 +61,7 @@ def register(commands: Commands) -> None:
         "--row-revision",
         type=between(0, MAX_REVISION),
         metavar="R",
-        help="revision of the attempt that you checked, from `unknown` or `show` (default: confirm at the terminal)",
+        help="revision of the attempt that you checked, from `unknown --json` (default: confirm at the terminal)",
     )
     attest.add_argument(
         "--host",
@@ -76,7 +76,7 @@ def register(commands: Commands) -> None:
         help="attest all commands and tasks of one lost incarnation of this worker",
     )
     attest.add_argument(
-        "--incarnation", type=text_argument, metavar="I", help="the lost incarnation, as listed by `unknown`"
+        "--incarnation", type=text_argument, metavar="I", help="the lost incarnation, from `unknown --json`"
     )
     attest.add_argument(
         "--row",

@@ -55,7 +55,7 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
                 raise no_run from None  # it also mentions jobs
             raise
     job = None if arguments.json else _read_job_of(run.value, shell)
-    return shell.show(arguments, run, partial(run_details_text.run, recovery_config=shell.recovery_config(), job=job))
+    return shell.show(arguments, run, partial(run_details_text.run, job=job))
 
 
 def _read_job_of(run: ShowForm, shell: Shell) -> JobForm | None:

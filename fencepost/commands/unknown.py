@@ -17,7 +17,7 @@ def register(commands: Commands) -> None:
     unknown = add_read(
         commands,
         "unknown",
-        "List attempts that are not confirmed stopped. Recovery staff can attest them.",
+        "List attempts that are not confirmed stopped.",
         _list_unknown,
     )
     unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
@@ -31,11 +31,7 @@ def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
         worker=arguments.worker, incarnation=arguments.incarnation, host=arguments.host, limit=UNKNOWN_PAGE
     )
     result = shell.client.read_all(call)
-    status = None
-    if not arguments.json and sum(row.reason == "cannot_tell" for row in result.value) > 1:
-        with suppress(Failure):  # it shows whether their workers have exited, so that one command can attest them
-            status = shell.client.full_status().value
-    shell.show(arguments, result, partial(unknown_text.unknown, recovery_config=shell.recovery_config(), status=status))
+    shell.show(arguments, result, partial(unknown_text.unknown, recovery_config=shell.recovery_config()))
     if not arguments.json and not result.value:
         with suppress(Failure):  # the list itself was read
             if shell.client.read(api.status()).value.generation > 1:

@@ -151,7 +151,7 @@ def _attestation_proposal(show_result: ToolResult, n: object, recovery_hint: str
         "unknown_because": run.unknown_because,
         "attempt": json.loads(msgspec.json.encode(attempt)),
     }
-    command = attest_command(run.run_id, attempt.n, attempt.row_revision, recovery_hint).strip()
+    command = attest_command(run.run_id, attempt.n, attempt.row_revision, recovery_hint)
     return {
         **show_result,
         "answer": {"for_a_person": VERIFICATION_NOTICE, "command": command, **mark_untrusted(evidence)},

@@ -359,9 +359,9 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         unknown_because: explanation of an uncertain outcome; null otherwise.
         waits_for: why a Pending run is waiting; null in other states.
         waiting: `waits_for` as a code and fields.
-        uncertainty: `unknown_because` as paragraphs, without the attest command.
+        uncertainty: `unknown_because` as paragraphs.
         process_exited: present if the last attempt awaits an attestation, but its own process is known to be dead.
-        uncertainty_summary: `uncertainty` without permits, routine reports and the next step; omitted if that is empty.
+        uncertainty_summary: `uncertainty` without the check to make before an attestation; omitted if that is empty.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
         never_launched: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no

@@ -8,9 +8,12 @@ import re
 import shutil
 from collections import Counter
 
+import msgspec
 import pytest
 import yaml
 
+from fencepost.models.recovery.recovery_advice import pod_checks
+from fencepost.worker.protocol.worker_pod import WorkerPod
 from tests.support import restore_trial
 from tests.support.examples import with_trigger
 from tests.support.node_release import (
@@ -247,8 +250,8 @@ def force_delete_a_busy_worker(shop):
 def follow_the_recovery_advice(shop):
     run_id = shop.wait_for_state("shop/invoices", "Unknown")["run_id"]
     pod = shop.read(f"show {run_id}")["attempts"][0]["worker_pod"]
-    advice = shop.cli("unknown").partition(f"Check pod default/{pod['name']}")[2]
-    describe, crictl, attest = re.findall(r"(?m)^  ((?:kubectl|crictl|fencepost attest) .*)", advice)[:3]
+    describe, crictl = (check.command for check in pod_checks(msgspec.convert(pod, WorkerPod), None))
+    attest = re.search(r"fencepost attest .*", shop.cli("unknown"))[0]
     assert "NotFound" in shop.run(f"{describe} 2>&1 || true")
     assert re.findall(r"--label (\S+)", crictl) == container_labels(pod)
     wait_for("the container's exit", lambda: not shop.running_containers(container_labels(pod)), LONG_S)

@@ -53,7 +53,10 @@ def test_why_of_a_job_shows_its_state():
         ("ops/Order/42 b",) * 2,
         ("ops/job:Order%2F42%20b", "ops/Order/42 b"),
     ):
-        assert incident.cli_output(owner, ["why", name]) == incident.cli_output(owner, ["job", "show", job])
+        assert incident.cli_output(owner, ["why", name]).startswith(f"Job {job} of task charge")
+        assert incident.cli_output(owner, ["why", name, "--json"]) == incident.cli_output(
+            owner, ["job", "show", job, "--json"]
+        )
     assert "`fencepost schedules` lists them" in incident.cli_output(owner, ["why", "ops/neither"])
     for name in ("ops/Neither", "ops/\udcff", "ops"):
         with pytest.raises(InputError, match="invalid schedule name"):

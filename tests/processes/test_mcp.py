@@ -179,6 +179,6 @@ def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
     assert found["status"]["runs"]["Unknown"] == 1
     assert found["schedules"][0]["blocked"]["run_id"] == run_id
     assert "the supervisor" in found["unknown"][0]["evidence"][MARK]
-    assert "Not known: whether it is alive, and how it ended" in found["show"]["unknown_because"][MARK]
+    assert "may still be running" in found["show"]["unknown_because"][MARK]
     assert found["logs"]["stdout"] == {MARK: f"{BAIT}\n"}
     assert found["propose_attestation"]["command"].startswith(f"fencepost attest {run_id} 1 --row-revision ")

@@ -242,7 +242,7 @@ def test_the_run_after_a_crash_and_its_attestation_repeats_nothing(app):
     worker.wait(HANG_S)
     (app.folder / "crash").unlink()
     app.start_worker(RUN_WORKER, **variables)
-    wait_for("the report", lambda: "its process is dead" in app.cluster.cli("show", run).stdout)
+    wait_for("the report", lambda: app.cluster.json("show", run).get("process_exited"))
     advice = app.run("fencepost unknown", **variables).stdout
     attest = next(line for line in advice.splitlines() if f"fencepost attest {run}" in line)
     app.run(fill_in(attest).replace("DIR/", "/etc/fencepost/"))

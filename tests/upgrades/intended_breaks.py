@@ -17,7 +17,11 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         r"cli show \S+ --json -> \.schedules\[\]\.catch_up\.window_s": "an export keeps the default window",
         **_KILLED_PROCESSES,
     },
-    "columns": {},
+    "columns": {
+        r"(events|show \S+|unknown) -> table (AT, column (09|10)|N, column (08|09|10|11)|SCHEDULE, column (07|08|09|10))": (
+            "no columns of internal counters"
+        ),
+    },
     "mcp": {**_KILLED_PROCESSES},
     "chart": {},
 }

@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 from fencepost.cli import output
 from fencepost.cli.text import outstanding_text, run_details_text
 from fencepost.client.formatting import cell
-from fencepost.client.records import describe_idempotent
+from fencepost.client.records import describe_idempotent, describe_reason
 from fencepost.models.jobs import JobForm
 from fencepost.models.runs import ShowForm
 from fencepost.models.tasks import TaskForm, worst_first
@@ -40,7 +40,7 @@ def job_table(jobs: Sequence[JobForm]) -> output.Page:
 
 def _why(job: JobForm) -> str | None:
     """Return a job's reason and error. Cancelled work that reported success to an older worker has no reason."""
-    reason = "possibly_complete" if job.reported_result == "succeeded" else job.reason
+    reason = "possibly_complete" if job.reported_result == "succeeded" else job.reason and describe_reason(job.reason)
     return "; ".join(filter(None, (reason, job.error, job.resolution.summary if job.resolution else None))) or None
 
 
@@ -61,8 +61,8 @@ def task_table(tasks: Sequence[TaskForm]) -> output.Page:
 
 
 def job_outcome(job: JobForm, run: ShowForm | None) -> output.Page:
-    """Format the answer of `why`: sentences on a terminal, and the job's fields in a pipe."""
-    return [output.ByDestination(terminal=list(_explain(job, run)), pipe=job_fields(job))]
+    """Format the answer of `why`."""
+    return list(_explain(job, run))
 
 
 def _explain(job: JobForm, run: ShowForm | None) -> Iterator[output.Part]:
@@ -75,6 +75,8 @@ def _explain(job: JobForm, run: ShowForm | None) -> Iterator[output.Part]:
         yield "It ran past its timeout."
     if job.error:
         yield output.Verbatim(f"Its latest error was: {cell(job.error)}")
+    if job.reported_result == "succeeded":
+        yield "Its work reported success, so it may be complete."
     if job.resolution:
         yield f"It was {job.resolution.summary}."
     if run is not None:
@@ -84,6 +86,8 @@ def _explain(job: JobForm, run: ShowForm | None) -> Iterator[output.Part]:
         if run.caution:
             yield f"Before you run it again: {run.caution}"
         yield from run_details_text.point_to_recover(run)
+    elif job.outstanding:
+        yield output.Bad("It needs a decision. Run `fencepost recover`.")
     if job.run_id is not None:
         yield f"For its attempts, see `fencepost show {job.run_id}`."
 

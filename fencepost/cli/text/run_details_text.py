@@ -6,17 +6,17 @@ from typing import Final
 
 from msgspec import UNSET
 
-from fencepost.cli.output import Bad, ByDestination, Page, Part, Table, Verbatim, state
+from fencepost.cli.output import Bad, Page, Part, ShellCommand, Table, Verbatim, state
 from fencepost.cli.text import outstanding_text
 from fencepost.cli.text.repeat_warning_text import offer_rerun, repeat_warnings
 from fencepost.cli.text.run_text import attempt_duration, state_notes, styled_state
-from fencepost.cli.text.unknown_text import attest_command, cause_check_text, pod_check_text
 from fencepost.client.formatting import cell, format_duration
-from fencepost.client.lost_hosts import has_proof_of_stop
+from fencepost.client.lost_hosts import cause_checks
 from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import (
     describe_cancelled_work,
     describe_idempotent,
+    describe_reason,
     first_due,
     is_attestable,
     is_manual,
@@ -33,14 +33,13 @@ from fencepost.models.runs import AttemptInFull, ShowForm
 _IN_DOUBT: Final = frozenset({"Unknown", "Cancelling", "Quiesced"})
 
 
-def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | None = None) -> Page:
-    """Format a run: its state, what is not known, its attempts, and the next steps.
+def run(details: ShowForm, job: JobForm | None = None) -> Page:
+    """Format a run: the next step, what is not known, its state and its attempts.
 
     Args:
-        recovery_config: the path to print in `attest` commands, or None for a placeholder.
         job: the one-off job that the run belongs to, if any.
     """
-    page: list[Part] = [ByDestination(terminal=_headline(details)), Table((), list(_properties(details, job)))]
+    page: list[Part] = [*_headline(details), Table((), list(_properties(details, job)))]
     if details.waits_for:
         page += ["", f"Waiting for: {details.waits_for}"]
     is_named_in_note = details.outstanding and is_blocked_by_period(details)
@@ -49,7 +48,8 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
     for warning in repeat_warnings(details):
         page += ["", warning]
     page += offer_rerun(details)
-    page += _uncertainty_section(details)
+    if details.state not in _IN_DOUBT and (earlier := summarize_uncertainty(details)):
+        page += ["", *earlier]
     page += _attempts_section(details)
     if details.outstanding:
         is_period_skip = details.period and details.period.verdict  # which is outstanding even if it is not required
@@ -59,15 +59,12 @@ def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | No
         page += outstanding_text.commands(details.outstanding)
     if queued := list(preview_queues([details])):
         page += ["", *queued]
-    for attempt in filter(is_attestable, details.attempts):
-        page += _attestation_steps(details, attempt, recovery_config)
     return [*page, "", f"History: `fencepost events --run {cell(details.run_id)}`"]
 
 
 def summarize_uncertainty(details: ShowForm) -> list[str]:
     """Return what happened to a run and what is not known."""
-    paragraphs = details.uncertainty_summary or details.uncertainty
-    return paragraphs or ([details.unknown_because] if details.unknown_because else [])
+    return details.uncertainty_summary or []
 
 
 def point_to_recover(details: ShowForm) -> list[Part]:
@@ -147,17 +144,6 @@ def _describe_retry_policy(retry: RetryBody) -> str:
     return f"{attempts}; {backoff}{jitter}{codes}"
 
 
-def _uncertainty_section(details: ShowForm) -> list[Part]:
-    """Explain why an attempt's outcome is not known: briefly on a terminal, and in full in a pipe."""
-    if not details.unknown_because:
-        return []
-    is_in_headline = details.state in _IN_DOUBT
-    summary = [] if is_in_headline else ["", *summarize_uncertainty(details)]
-    label = "Unknown because" if details.state == "Unknown" else "Unconfirmed"
-    first, *rest = details.uncertainty or [details.unknown_because]
-    return [ByDestination(terminal=summary, pipe=["", f"{label}: {first}", *rest])]
-
-
 def _attempts_section(details: ShowForm) -> Iterator[Part]:
     """Yield the table of attempts, and then each attempt's evidence and output."""
     if details.attempts:
@@ -165,14 +151,15 @@ def _attempts_section(details: ShowForm) -> Iterator[Part]:
         yield _attempts_table(details.attempts)
     output_label = "Result" if details.endpoint else "Last output"
     for attempt in details.attempts:
-        if not is_attestable(attempt):  # otherwise `_uncertainty_section` quotes the evidence
-            yield _evidence(attempt)
+        if attempt.reports:
+            yield from ("", f"Evidence for attempt {attempt.n}:", *_report_lines(attempt.reports))
         yield from _quoted_block(f"{output_label} of attempt {attempt.n}", attempt.tail)
-    yield from cause_check_text(details.attempts)
+    for check in cause_checks(details.attempts):
+        yield from ("", cell(check.instruction), ShellCommand(f"  {check.command}"))
 
 
 def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
-    headings = ("N", "STATE", "WORKER", "HOST", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
+    headings = ("N", "STATE", "WORKER", "HOST", "STARTED", "TOOK", "EXIT", "WHY")
     cells = [
         (
             each.n,
@@ -182,14 +169,11 @@ def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
             each.started_at,
             attempt_duration(each),
             f"HTTP {each.http_status}" if each.http_status else each.exit_code,
-            each.incarnation,
-            each.epoch,
-            each.permit,
-            each.reason,
+            each.reason and describe_reason(each.reason),
         )
         for each in attempts
     ]
-    return Table(headings, cells, droppable=("HOST",), hidden=("INCARNATION", "EPOCH", "PERMIT"))
+    return Table(headings, cells, droppable=("HOST",))
 
 
 def _attempt_state(attempt: AttemptInFull) -> str:
@@ -203,42 +187,17 @@ def _attempt_state(attempt: AttemptInFull) -> str:
     return style(", ".join(labels))
 
 
-def _evidence(attempt: AttemptInFull) -> Part:
-    """Quote a finished attempt's reports. A terminal omits each `lost` report that precedes an attestation."""
-    current: list[Fact] = []
-    for report in attempt.reports:
-        if report.code == "attested":
-            current = [each for each in current if each.code != "lost"]
-        current.append(report)
-    title = f"Evidence for attempt {attempt.n}"
-    return ByDestination(
-        terminal=_quoted_block(title, _report_lines(current)),
-        pipe=_quoted_block(title, _report_lines(attempt.reports)),
-    )
-
-
-def _report_lines(reports: Sequence[Fact]) -> str:
-    lines = []
-    for report in reports:
-        line = f"{report.at} {report.text}"
-        if report.message:
-            line += f": {report.message}"
-        lines.append(" ".join(line.split()))  # one line each, even if the message has several
-    return "\n".join(lines)
+def _report_lines(reports: Sequence[Fact]) -> Iterator[str]:
+    """Yield a line for each report. An attestation supersedes the reports of a loss that precede it."""
+    attested = max((index for index, each in enumerate(reports) if each.code == "attested"), default=0)
+    for index, report in enumerate(reports):
+        if report.code != "lost" or index >= attested:
+            text = ": ".join(filter(None, (report.text, report.message)))
+            # Backticks would present a job's text as a suggested command.
+            yield f"- {report.at} {' '.join(text.split())}".replace("`", "'")
 
 
 def _quoted_block(title: str, text: str) -> list[Part]:
     """Indent untrusted lines under a title; return nothing for an empty text."""
     lines = [Verbatim(f"  {cell(line)}") for line in text.rstrip("\n").split("\n")]
     return ["", f"{title}:", *lines] if text else []
-
-
-def _attestation_steps(details: ShowForm, attempt: AttemptInFull, recovery_config: str | None) -> Iterator[Part]:
-    """Yield how to check that an attempt has stopped, and the command that attests it."""
-    is_restored = attempt.reason == "restored"
-    if not is_restored and not has_proof_of_stop(attempt):
-        yield from pod_check_text(attempt.worker_pod or None, attempt.host)
-    command = attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)
-    steps = ["", f"After verifying that attempt {attempt.n} has stopped:", command]
-    # On a terminal, the headline points to `recover` instead, but that attests no restored attempt.
-    yield ByDestination(terminal=steps if is_restored else (), pipe=steps)

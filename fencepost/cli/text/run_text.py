@@ -8,6 +8,7 @@ from fencepost.client.formatting import format_duration
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
+    describe_reason,
     duration_s,
     first_due,
     is_manual,
@@ -77,7 +78,7 @@ def _with_other_run(row: AnyRun, reason: str) -> str:
     if reason == PERIOD_HELD and period and period.held_by:
         return f"{reason} by run {period.held_by}"
     blocker = blocking_run(row)
-    return f"{reason} with run {blocker}" if blocker else reason
+    return f"{reason} with run {blocker}" if blocker else describe_reason(reason)
 
 
 def attempt_duration(attempt: AttemptForm | None) -> str | None:
@@ -98,13 +99,12 @@ def events(rows: Sequence[EventForm]) -> Page:
             row.to_state,
             row.run_state,
             row.actor,
-            row.revision,
             _explain_event(row),
         )
         for row in rows
     ]
-    headings = ("AT", "RUN", "N", "OP", "FROM", "TO", "RUN STATE", "ACTOR", "REVISION", "WHY")
-    return [Table(headings, cells, droppable=("REVISION", "ACTOR", "FROM", "RUN STATE"), empty="No events.")]
+    headings = ("AT", "RUN", "N", "OP", "FROM", "TO", "RUN STATE", "ACTOR", "WHY")
+    return [Table(headings, cells, droppable=("ACTOR", "FROM", "RUN STATE"), empty="No events.")]
 
 
 def _explain_event(event: EventForm) -> str:

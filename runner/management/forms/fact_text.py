@@ -20,7 +20,7 @@ LOSS_REASONS: Final = {
     "worker_out_of_contact": "its worker was out of contact",
     "cannot_tell": "its worker cannot determine the outcome",
     "not_held": "its worker has no record of it",
-    "incarnation_replaced": "its worker restarted and can no longer observe it",
+    "incarnation_replaced": "its worker crashed or was replaced",
     "stop_deadline": "its worker did not confirm the stop in time",
     "restored": "the cluster was restored from a backup, and later events are unknown",
 }

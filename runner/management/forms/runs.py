@@ -32,10 +32,10 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp, idempotency_key
 from fencepost.runner.management.forms.explain import (
     STILL_RUNNING,
+    advise_verification,
     engine_of,
     explain_uncertainty,
     has_process_exited,
-    unknown_because,
     waiting_text,
     why_uncertain,
 )
@@ -118,6 +118,8 @@ def show_form(
 ) -> ShowForm:
     """Return a run's details, with its attempts and events."""
     is_unsuccessful = run.state not in {RunState.PENDING, RunState.ACTIVE, RunState.SUCCEEDED}
+    summary = explain_uncertainty(run, attempts, will_retry=will_retry)
+    uncertainty = summary + advise_verification(run, attempts)
     return ShowForm(
         **_run_fields(run, timezone),
         not_before=format_timestamp(run.not_before_ms),
@@ -128,10 +130,10 @@ def show_form(
         ended_at=_optional_timestamp(run.ended_ms if run.state in TERMINAL else None),
         attempts=[_attempt_details(attempt) for attempt in attempts],
         events=events,
-        unknown_because=unknown_because(run, attempts, will_retry=will_retry),
-        uncertainty=explain_uncertainty(run, attempts, will_retry=will_retry),
+        unknown_because=" ".join(uncertainty) or None,
+        uncertainty=uncertainty,
         process_exited=(bool(attempts) and has_process_exited(run, attempts[-1])) or UNSET,
-        uncertainty_summary=explain_uncertainty(run, attempts, will_retry=will_retry, is_summary=True) or UNSET,
+        uncertainty_summary=summary or UNSET,
         will_retry=will_retry or UNSET,
         waits_for=None if waiting is None else waiting_text(waiting),
         waiting=waiting,
@@ -145,9 +147,11 @@ def show_form(
 def as_still_running(form: ShowForm, attempts: Sequence[Attempt]) -> ShowForm:
     """Correct the details of a run whose attested or lost attempt a worker lists as running."""
     form = replace(form, still_running=True)
-    if any(map(is_attestable, attempts)):  # that explanation claims no stop, and has the command to attest
+    if any(map(is_attestable, attempts)):  # that explanation claims no stop
         return form
-    return replace(form, unknown_because=STILL_RUNNING, uncertainty=[STILL_RUNNING])
+    return replace(
+        form, unknown_because=STILL_RUNNING, uncertainty=[STILL_RUNNING], uncertainty_summary=[STILL_RUNNING]
+    )
 
 
 def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str, generation: int) -> UnknownForm:

@@ -80,9 +80,14 @@ def test_a_pipe_keeps_every_condition_and_detail():
     site = killed_payout()
     status = cli_output(site.voter, ["status"])
     assert len([line for line in status.splitlines() if line.startswith("- ") and "payout" in line]) == 4
-    shown = cli_output(site.voter, ["show", site.run_id])
-    assert shown.startswith("schedule")
-    assert [word for word in ("token", "INCARNATION", "process 4242", "fencepost attest") if word not in shown] == []
+
+
+@pytest.mark.parametrize("command", ["show RUN", "runs", "why demo/payout", "schedules", "unknown"])
+def test_a_pipe_gets_no_internal_counters(command):
+    site = killed_payout()
+    text = cli_output(site.voter, command.replace("RUN", site.run_id).split()).partition("Without a terminal")[0]
+    internals = ("incarnation", "epoch", "permit", "revision", "token", "attest")
+    assert [word for word in internals if word in text.lower()] == []
 
 
 def test_the_newest_failure_comes_first():

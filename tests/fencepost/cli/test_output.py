@@ -118,24 +118,16 @@ def test_untrusted_text_renders_as_printable_lines(width: int | None, text: str,
     assert "[red]x[/]" in shown or "red" not in text
 
 
-def test_show_puts_unknown_state_first_and_ends_with_the_next_command() -> None:
-    paragraphs = ["its worker was out of contact.", "Known: a permit.", "Evidence: x. Known: all. Make sure."]
-    parts = shown(attempts=[FULL], unknown_because="x", uncertainty=paragraphs).split("\n\n")
-    assert parts[1].split("\n") == [
-        "Unknown because: its worker was out of contact.",
-        "Known: a permit.",
-        "Evidence: x. Known: all. Make sure.",
-    ], "what others said passes for no sentence of the voter"
+def test_show_begins_with_the_next_step_and_quotes_what_a_job_reported() -> None:
+    parts = shown(attempts=[FULL], uncertainty_summary=["What happened.", "What it holds up."]).split("\n\n")
+    next_step, *summary = parts[0].split("\n")
+    assert ("`fencepost recover`" in next_step, summary) == (True, ["What happened.", "What it holds up."])
     assert parts[3] == "Last output of attempt 1:\n  last\n  words"
-    assert parts[4].endswith(
-        "  fencepost attest r1 1 --row-revision 204 --config DIR/recovery.toml --attester NAME --statement TEXT --evidence TEXT"
-    )
-    text = shown(state="Cancelling", attempts=[FULL | {"state": "Cancelling", "unresolved": True}], unknown_because="x")
-    assert "\n\nUnconfirmed: x\n" in text
+    text = shown(state="Cancelling", attempts=[FULL | {"state": "Cancelling", "unresolved": True}])
     assert "\n1  Cancelling, unresolved  worker1" in text
     report = {"at": "2026-03-29T01:00:05Z", "code": "quiet", "text": "stopped", "message": FULL["evidence"]}
     ended = shown(state="Quiesced", attempts=[FULL | {"state": "Quiesced", "reports": [report]}])
-    assert "Evidence for attempt 1:\n  2026-03-29T01:00:05Z stopped: boot id changed ticket 7\ufffd[2J" in ended
+    assert "Evidence for attempt 1:\n- 2026-03-29T01:00:05Z stopped: boot id changed ticket 7\ufffd[2J" in ended
 
 
 def test_show_reports_what_a_pending_run_waits_for() -> None:

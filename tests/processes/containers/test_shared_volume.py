@@ -1,5 +1,6 @@
 """A running instance reports for the killed ones on its volume. Effects are counted from a file."""
 
+import re
 import shlex
 from contextlib import contextmanager
 
@@ -56,12 +57,13 @@ def test_one_instance_proves_the_stop_of_three(tmp_path):
 
 
 @pytest.mark.exclusive  # another test's container could take the namespace's number
-def test_one_printed_command_attests_all_runs_that_their_policy_holds(tmp_path):
+def test_the_printed_commands_attest_all_runs_that_their_policy_holds(tmp_path):
     with running_site(tmp_path) as site, three_replaced_by_one(site, "hold"):
         assert states(site) == ["Unknown"] * 9
-        (command,) = (line for line in site.cluster.cli("unknown").stdout.splitlines() if "fencepost attest" in line)
-        # A new owner refuses it until every worker has had time to poll.
-        wait_for("the attestation", lambda: site.cluster.cli(*shlex.split(fill_in(command))[1:]).returncode == 0)
+        for command in re.findall(r"fencepost (attest .*)", site.cluster.cli("unknown").stdout):
+            # A new owner refuses it until every worker has had time to poll.
+            words = shlex.split(fill_in(command))
+            wait_for("the attestation", lambda words=words: site.cluster.cli(*words).returncode == 0)
         assert states(site) == ["Quiesced"] * 9
 
 
@@ -91,7 +93,7 @@ def test_jobs_that_survive_in_another_container_are_not_proved_stopped_and_get_t
             wait_for("the reports", lambda: events(site.cluster, "worker", "ledger_released"))
             assert states(site) == ["Unknown"] * 3
             listing = site.cluster.cli("unknown").stdout
-            assert (listing.count("fencepost attest"), "proved" in listing) == (1, False)
+            assert (listing.count("fencepost attest"), "has stopped without" in listing) == (3, False)
             release_jobs(tmp_path)
             for job in ("command", "isolated"):
                 site.wait_for_state(job, "Succeeded")

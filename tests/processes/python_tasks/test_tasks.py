@@ -193,7 +193,7 @@ def test_tasks_are_routed_to_capable_workers_and_report_shutdowns_and_kills(tmp_
             wait_for("what is known", lambda: newest(cluster, "test/killed")["state"] == "Unknown")
             (attempt,) = newest(cluster, "test/killed")["attempts"]
             assert f"process {process} exited, which stopped the task" in attempt["evidence"]
-            assert "its process is dead, and no report will come" in newest(cluster, "test/killed")["unknown_because"]
+            assert newest(cluster, "test/killed")["process_exited"]
             assert len(begun(killed)) == 1
 
 

@@ -92,7 +92,6 @@ def test_one_attestation_recovers_32_jobs_and_spares_the_rest_of_the_fleet(tmp_p
         cluster.kill(*doomed)
         wait_for("32 Unknown runs", lambda: len(cluster.json("unknown", "--host", "i-0lost")) == 32)
         assert Counter(line["host"] for line in events(cluster, "node1", "unknown")) == {"i-0lost": 32}
-        assert cluster.cli("unknown").stdout.count("fencepost attest") == 1
 
         preview = cluster.cli("attest", "--host", "i-0lost", *WORDS, config="recovery.toml")
         assert (preview.returncode, "covers 32 attempts on host i-0lost" in preview.stdout) == (2, True)

@@ -64,7 +64,7 @@ def start_worker(cluster):
 
 
 def crash(cluster, engine):
-    """Kill the worker during a run. Return the run's ID, and the advice of `unknown` and of `show`."""
+    """Kill the worker during a run. Return the run's ID, and the advice of `unknown`."""
     target = TARGETS[engine].replace("FOLDER", str(cluster.folder))
     cluster.apply(f"[[schedule]]\nnamespace = 'test'\nname = 'job'\nmanual = true\n{target}\n")
     run_id = trigger(cluster)
@@ -72,7 +72,7 @@ def crash(cluster, engine):
     wait_for("its receipt", lambda: cluster.json("show", run_id)["attempts"][0]["execution_id"])
     cluster.kill("worker")
     wait_for("the Unknown run", lambda: cluster.json("unknown"))
-    return run_id, [cluster.cli("unknown").stdout, cluster.cli("show", run_id).stdout]
+    return run_id, cluster.cli("unknown").stdout
 
 
 def trigger(cluster):
@@ -113,7 +113,7 @@ def test_a_restart_resolves_the_work_for_which_it_is_advised(cluster, engine, re
         write_secret(cluster.dir, "engine", f"Bearer {TOKEN}", "test")
         cluster.apply(ENDPOINT.format(url=service.url))
     run_id, advice = crash(cluster, engine)
-    assert [(RESTART in each, CONFIRM in each) for each in advice] == [(True, False)] * 2
+    assert (RESTART in advice, CONFIRM in advice) == (True, False)
     start_worker(cluster)
     release_jobs(cluster.folder)
     service.finish_job()
@@ -123,9 +123,9 @@ def test_a_restart_resolves_the_work_for_which_it_is_advised(cluster, engine, re
 
 def test_an_in_process_task_needs_its_subprocess_stopped_and_an_attestation(cluster):
     run_id, advice = crash(cluster, "in-process")
-    assert [(RESTART in each, CONFIRM in each) for each in advice] == [(False, True)] * 2
+    assert (RESTART in advice, CONFIRM in advice) == (False, True)
     start_worker(cluster)
-    wait_for("the new worker's report", lambda: "no report will come" in cluster.cli("show", run_id).stdout)
+    wait_for("the new worker's report", lambda: cluster.json("show", run_id).get("process_exited"))
     assert cluster.json("show", run_id)["state"] == "Unknown"
 
     (survivor,) = live_pids(cluster.folder / "job.effects")

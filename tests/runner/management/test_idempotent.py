@@ -76,16 +76,13 @@ async def shown(site):
 
 
 @pytest.mark.parametrize(("stored", "edited"), [(True, True), (None, None), (False, False), (True, False)])
-@pytest.mark.parametrize(
-    ("on_unknown", "advice"), [("hold", "but only if the work needs no check"), ("release", "needs no action")]
-)
-async def test_show_advises_leaving_unknown_work_unchecked_only_if_it_is_idempotent(stored, edited, on_unknown, advice):
+@pytest.mark.parametrize("on_unknown", ["hold", "release"])
+async def test_show_advises_leaving_unknown_work_unchecked_only_if_it_is_idempotent(stored, edited, on_unknown):
     site = await started(stored, on_unknown=on_unknown, required=False)
     site.exits()
     await site.define(payout(edited, on_unknown=on_unknown, required=False))
     text = await shown(site)
-    assert (advice in text) is (edited is True)
-    assert edited is True or "on_unknown" not in text
+    assert ("needs no action" in text) is (edited is True and on_unknown == "release")
 
 
 @pytest.mark.parametrize(
@@ -145,7 +142,7 @@ async def test_an_attestation_names_the_runs_that_it_retries(path, selector, for
     rows = msgspec.convert(await site.get("/v1/unknown"), list[UnknownForm])
     for previewed in (rows, [msgspec.convert(await site.show(), ShowForm)]):
         preview = "\n".join(preview_queues(previewed))
-        assert (f"Attesting retries 1 idempotent run:\n  {site.run_id}" in preview) is is_retried
+        assert (f"retries 1 run:\n  {site.run_id}" in preview) is is_retried
         assert ("queued run" in preview) is not is_retried
 
     row = {"run_id": site.run_id, "attempt": 1, "row_revision": rows[0].row_revision}

@@ -159,8 +159,8 @@ async def test_show_says_what_is_known_and_what_is_not() -> None:
     assert shown["attempts"][0]["reason"] == "worker_out_of_contact"
     assert [event["op"] for event in shown["events"]] == ["trigger"]
     assert "its worker was out of contact" in shown["unknown_because"]
-    assert "Not known: whether it was launched" in shown["unknown_because"]
-    assert any(each.startswith("Evidence: ") and "9 gone" in each for each in shown["uncertainty"])
+    assert "may still be running" in shown["unknown_because"]
+    assert "9 gone" in shown["attempts"][-1]["evidence"]
     assert (decoded(await voter.ask("GET", "/v1/runs/r1")))["unknown_because"] is None
 
 

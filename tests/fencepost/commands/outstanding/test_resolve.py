@@ -21,7 +21,7 @@ def test_a_resolved_job_stays_failed_and_is_displayed_everywhere(shop):
     ]
     for command in ("runs", "jobs", f"show {run_id}", "job show shop/a", "why shop/a"):
         output = shop.cli(command)
-        assert ("resolved as done by olga" in output, "Failed" in output) == (True, True), command
+        assert ("resolved as done by olga" in output, "failed" in output.lower()) == (True, True), command
     for command in (f"show {run_id}", "job show shop/a", "events"):
         assert "paid by hand" in shop.cli(command), command
     assert "pass --succeeded" in shop.cli(f"rerun {run_id}")

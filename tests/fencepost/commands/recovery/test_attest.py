@@ -14,6 +14,7 @@ from fencepost.main import main
 from fencepost.models.recovery.attestations import IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
 from fencepost.models.status.cluster import StatusForm
+from tests.support.incident import render_page
 from tests.support.responses import build, complete
 from tests.support.scripted_voter import (
     ScriptedVoter,
@@ -196,47 +197,21 @@ def test_attest_requires_either_an_attempt_or_an_incarnation(
     assert err.count("\n") == 1
 
 
-@pytest.mark.parametrize(("worker", "is_advised"), [("web/0badcafe", True), ("w1", False), (None, False)])
-def test_unknown_advises_starting_an_instance_on_the_same_volume(worker, is_advised):
-    rows = build(list[UnknownForm], [row("r1", 14) | {"worker": worker, "reason": "worker_out_of_contact"}])
-    assert ("on the same data_dir" in plain(unknown_text.unknown(rows))) is is_advised
-
-
-def test_unknown_suggests_one_command_per_lost_incarnation() -> None:
-    def commands(*rows: dict[str, Any]) -> list[str]:
-        return [
-            line.split(" --config")[0]
-            for line in plain(unknown_text.unknown(build(list[UnknownForm], rows))).split("\n")
-            if "fencepost attest " in line
-        ]
-
-    other = row("r3", 14, worker="w2")
-    lost = ["  fencepost attest --worker w1 --incarnation a4", "  fencepost attest r3 1 --row-revision 14"]
-    assert commands(*LISTED, other) == lost
-    lives = [row(f"r{n}", n, reason="cannot_tell") for n in (1, 2)]
-    assert commands(*lives) == [f"  fencepost attest r{n} 1 --row-revision {n}" for n in (1, 2)]
-
-
-def selectors(rows, status=None):
-    lines = plain(unknown_text.unknown(build(list[UnknownForm], rows), status=status)).split("\n")
-    return [line.split(" --config")[0].split("attest ")[1] for line in lines if "fencepost attest " in line]
-
-
 @pytest.mark.parametrize(
-    "doubt",
-    [{"reports": [{"code": "lost"}]}, {"reports": [{"code": "quiet", "same_ledger": False}]}, {"restored": True}],
+    ("changes", "is_proved"),
+    [
+        ({"reports": [{"code": "quiet"}]}, True),
+        ({"reports": [{"code": "lost"}]}, False),
+        ({"reports": [{"code": "quiet", "same_ledger": False}]}, False),
+        ({"reports": [{"code": "quiet"}], "restored": True}, False),
+    ],
 )
-def test_one_command_covers_exactly_the_proved_attempts_of_a_host(doubt):
-    proved = {"host": "h1", "reason": "cannot_tell", "reports": [{"code": "quiet"}]}
-    rows = [row("r1", 11, **proved), row("r2", 12, **proved | doubt), row("r3", 13, **proved, worker="w2")]
-    of_host = "--host h1 --row r1:1:11 --row r3:1:13"
-    assert selectors(rows) == (["--restored", of_host] if "restored" in doubt else [of_host, "r2 1 --row-revision 12"])
-
-
-@pytest.mark.parametrize(("polling", "commands"), [("a4", 2), ("b5", 1)])
-def test_attempts_that_a_successor_reported_as_lost_share_a_command(polling, commands):
-    rows = [row(f"r{n}", n, host="h1", reason="cannot_tell") for n in (1, 2)]
-    assert len(selectors(rows, build(StatusForm, {"workers": [{"name": "w1", "incarnation": polling}]}))) == commands
+def test_a_pipe_gets_the_attestation_and_the_check_that_it_needs(changes, is_proved):
+    page = unknown_text.unknown(build(list[UnknownForm], [row("r1", 11, **changes)]))
+    selector = "--restored" if "restored" in changes else "r1 1 --row-revision 11"
+    assert f"fencepost attest {selector} " in plain(page)
+    assert ("Before you attest" not in plain(page)) is is_proved
+    assert "attest" not in render_page(page, 200), "a terminal has `recover`"
 
 
 def test_unknown_lists_the_worker_time_and_reason(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -244,7 +219,7 @@ def test_unknown_lists_the_worker_time_and_reason(tmp_path: Path, capsys: pytest
         config = write_operator_config(tmp_path, voter.url)
         assert main(["unknown", "--worker", "w1", "--config", config]) == 0
         out = capsys.readouterr().out
-        assert "demo/close  r1   1  Unknown     2026-01-01T00:00:00Z  w1      a4           12" in out
+        assert "demo/close  r1   1  Unknown     2026-01-01T00:00:00Z  w1" in out
         assert "its worker was out of contact" in out
         assert main(["unknown", "--json", "--config", config]) == 0
         assert json.loads(capsys.readouterr().out) == LISTED

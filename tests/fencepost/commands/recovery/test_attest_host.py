@@ -54,13 +54,10 @@ class Desk:
         return quiesced(self.owner, self.runs)
 
 
-def test_unknown_names_the_hosts_and_suggests_one_command_for_the_lost_one():
+def test_unknown_names_the_hosts_and_the_check_for_each_engine():
     desk = Desk()
     text = desk.run("unknown")
     assert re.search(r"demo/close .* fleet .* web-1 ", text)
-    selectors = re.findall(r"fencepost attest (--\S+ \S+|\S+)", text)
-    assert selectors[0] == "--host web-1"
-    assert sorted(selectors[1:]) == sorted(desk.runs[name] for name in ("neighbour", "pod-away", "remote"))
     assert "A pod does not stop with its worker" in text
     assert "A remote job does not stop with its worker" in text
     assert desk.mentioned(desk.run("unknown --host web-1")) == set(ON_WEB_1)
@@ -69,9 +66,9 @@ def test_unknown_names_the_hosts_and_suggests_one_command_for_the_lost_one():
 def test_every_view_of_an_unknown_run_names_its_host():
     desk = Desk()
     assert "host web-2" in desk.run("runs --schedule demo/neighbour")
-    assert "on worker other, host web-2, is unknown" in desk.run(f"show {desk.runs['neighbour']}")
-    assert "on worker fleet, node node-7, is unknown" in desk.run(f"show {desk.runs['pod-away']}")
-    assert "verify with the service" in desk.run(f"show {desk.runs['remote']}")
+    assert "on host web-2" in desk.run(f"show {desk.runs['neighbour']}")
+    assert "on node node-7" in desk.run(f"show {desk.runs['pod-away']}")
+    assert "verify with the service" in desk.run(f"show {desk.runs['remote']} --json")
 
 
 def test_a_person_confirms_the_preview():
@@ -143,12 +140,9 @@ def test_the_advice_for_a_pod_checks_its_container_and_attests_only_its_worker(m
     desk = Desk(lost=lost_pods(close="fleet/a", report="fleet/a", sync="spare/b"), caller=on_call)
     assert "in pods apps/shop-a, apps/shop-b on node-1" in desk.run("status")
     for text in (desk.run(f"show {desk.runs['close']}"), desk.run("unknown")):
-        assert "kubectl describe pod -n apps shop-a\n" in text
-        assert "crictl ps --label io.kubernetes.pod.uid=uid-a --label io.kubernetes.container.name=worker\n" in text
-        assert "as root on node node-1" in text
-        assert "lists the node's other pods" in text
-        assert "--host" not in text
-    command = re.search(r"(?s)uid=uid-a.*?fencepost (attest .*?) --config", text)[1]
+        assert "pod apps/shop-a" in text
+    assert "A running replacement does not show that" in text
+    command = "attest --worker fleet --incarnation a"
     assert "in pod apps/shop-a" in desk.run(f"{command} {WORDS}", answer=True)
     assert desk.quiesced() == {"close", "report"}
 
@@ -159,22 +153,4 @@ def test_a_run_that_a_proof_resolved_leads_to_the_cause():
     driver.do(ReportOp(worker="fleet", report=proof))
     desk = Desk(lost=(driver, runs))
     assert desk.quiesced() == {"close"}
-    assert "kubectl describe pod -n apps shop-a" in desk.run(f"show {runs['close']}")
-
-
-@pytest.mark.parametrize(("proved", "count"), [({"close", "report"}, 2), ({"close", "report", "sync"}, 1)])
-def test_the_commands_for_a_pods_proved_attempts_cover_exactly_those(proved, count):
-    driver, runs = lost_pods(close="fleet/a", report="fleet/a", sync="fleet/a")
-    for name in sorted(proved):
-        driver.do(
-            ReportOp(worker="fleet", report=Quiet(run_id=runs[name], attempt=1, incarnation="a", ledger="fleet-disk"))
-        )
-    desk = Desk(lost=(driver, runs))
-    advice = desk.run("unknown").partition("Check pod")[0]
-    assert advice.count("kubectl describe pod -n apps shop-a") == 1
-    commands = re.findall(r"fencepost (attest .*?) --config", advice)
-    for command in commands:
-        assert "--host" not in command
-        desk.run(f"{command} {WORDS}")
-    assert (desk.quiesced(), len(commands)) == (proved, count)
     assert "kubectl describe pod -n apps shop-a" in desk.run(f"show {runs['close']}")

@@ -150,9 +150,8 @@ async def test_restored_work_that_turns_out_not_to_be_idempotent_waits_for_a_per
     assert await counted(site) == {"undecided": 1}
     shown = (await site.cli(f"show {run_id}")).out
     assert "Its rerun was withdrawn: the work is not idempotent" in shown
-    assert "no permit was recorded" not in shown
     if declared_by == "task":
-        assert re.search(r"idempotent +no:", (await site.cli("why demo/charge")).out)
+        assert re.search(r"idempotent +no:", (await site.cli("job show demo/charge")).out)
     assert run_id in (await site.cli("rerun --restored --dry-run")).out.partition("NEEDS A DECISION")[2]
     await site.cli("rerun --restored")
     assert runs_in(site, "Quiesced") == {run_id}
@@ -301,9 +300,9 @@ async def test_an_attestation_with_a_placeholder_is_rejected(value, placeholder)
     assert runs_in(site, "Unknown") == set(run_ids)
 
 
-async def test_the_printed_attestation_of_one_run_is_rejected_with_its_placeholders():
+async def test_the_printed_attestation_is_rejected_with_its_placeholders():
     site, (run_id,) = await restored_jobs(1)
-    (command,) = re.findall(r"(?m)^  (fencepost attest .*)", (await site.cli(f"show {run_id}")).out)
+    (command,) = re.findall(r"(?m)^  (fencepost attest .*)", (await site.cli("unknown")).out)
     with pytest.raises(InputError, match="placeholders remain"):
         await as_recovery(site, command)
     assert runs_in(site, "Unknown") == {run_id}
@@ -480,10 +479,7 @@ async def test_unknown_lists_blocking_runs_first_and_counts_omitted_commands():
     for minute in range(1, MAX_COMMANDS + 3):
         lose(site, site.due(minute, "poll"))
     blocking = lose(site, (await site.named("/v1/trigger"))["run_id"])
-    with patch(
-        "fencepost.cli.text.unknown_text.has_exited", return_value=False
-    ):  # or one command would cover the worker
-        listing = (await site.cli("unknown")).out
+    listing = (await site.cli("unknown")).out
     assert blocking in listing.splitlines()[1]
     assert f"fencepost attest {blocking}" in listing
     assert "3 more commands omitted" in listing

@@ -58,7 +58,7 @@ def test_a_job_that_never_launched_stays_unknown_and_has_no_effects_to_check():
     details, shown, listed = screens(*lost(RESERVED))
     assert (details.state, details.never_launched) == ("Unknown", True)
     assert "its worker stopped before it launched the job" in shown
-    assert "1 run never launched" in listed
+    assert "before it launched the job" in listed
     assert not [word for word in ("effects", "649e", "68 ", "poll", "reserved_only") if word in shown]
     assert "effects" not in listed
     assert "by w1/649e from its ledger: reserved_only" in details.attempts[0].evidence, (
@@ -70,7 +70,7 @@ def test_a_job_that_never_launched_stays_unknown_and_has_no_effects_to_check():
 def test_only_the_attempts_own_ledger_shows_that_it_never_launched(report, sender):
     details, shown, _ = screens(*lost(report, **sender))
     assert not details.never_launched
-    assert "Not known: whether it was launched" in shown
+    assert "may still be running" in shown
 
 
 @pytest.mark.parametrize("kind", [CannotTell, Quiet])
@@ -84,7 +84,6 @@ def test_the_field_of_a_report_decides_whatever_its_words(kind, sender):
 
 def test_a_poll_from_before_the_launch_does_not_suggest_that_the_job_never_started():
     driver, run_id = lost()
-    attest(driver, run_id)
     details, shown, _ = screens(driver, run_id)
     evidence = "the last status update from w1 came too early to show whether the job started"
     assert evidence in [each.evidence for each in details.events]

@@ -143,7 +143,7 @@ def test_attest_names_the_queued_runs_before_it_asks(site, command):
     with pytest.raises(Failure, match="nothing was attested"):
         arguments.do(arguments, shell)
     (question,) = questions
-    assert "Attesting lets 2 queued runs of demo/tick start" in question
+    assert "2 queued runs of demo/tick start" in question
     assert all(run_id in question for run_id in queued)
 
 

@@ -3,7 +3,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.forms.explain import unknown_because, waiting_reason
+from fencepost.runner.management.forms.explain import advise_verification, explain_uncertainty, waiting_reason
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.ledger import recovery
@@ -11,6 +11,10 @@ from tests.support.inserted_rows import insert_attempt, insert_run, insert_sched
 from tests.support.management import NOW_MS, cluster
 
 CERTAIN = set(AttemptState) - {AttemptState.UNKNOWN, AttemptState.CANCELLING, AttemptState.QUIESCED}
+
+
+def unknown_because(run, attempts):
+    return " ".join(explain_uncertainty(run, attempts) + advise_verification(run, attempts)) or None
 
 
 def unknown() -> tuple[Run, Attempt]:
@@ -34,23 +38,14 @@ def test_a_stop_that_may_still_be_confirmed_is_not_unknown_and_a_lost_one_is() -
     run, attempt = unknown()
     stopping = replace(attempt, state=AttemptState.CANCELLING, reason="stop_deadline")
     assert unknown_because(run, [stopping]) is None
-    explanation = unknown_because(run, [replace(stopping, unresolved=True)])
-    assert explanation is not None
-    assert "was cancelled, and its stop is not confirmed: its worker did not confirm the stop in time" in explanation
+    assert "may still be running" in unknown_because(run, [replace(stopping, unresolved=True)])
 
 
-def test_known_and_not_known_depend_on_what_was_recorded() -> None:
+@pytest.mark.parametrize(("needs", "is_named"), [("@remote", True), ("@pod", True), ("close", True), (None, False)])
+def test_the_execution_id_is_named_where_the_job_is_looked_up_by_it(needs, is_named):
     run, attempt = unknown()
-    before = unknown_because(run, [attempt]) or ""
-    assert "its permit was committed at 2026-01-01T00:00:00.010000Z" in before
-    assert "Not known: whether it was launched, whether it is alive, and how it ended." in before
-    assert "pool default and the schedule's overlap slot, and is not retried" in before
-    accepted = unknown_because(run, [replace(attempt, execution_id="pid 7", started_ms=NOW_MS)]) or ""
-    assert "accepted it as pid 7, started at 2026-01-01T00:00:00Z" in accepted
-    assert "whether it was launched" not in accepted
-    restored = unknown_because(run, [replace(attempt, token=None, admitted_ms=None, reason=None)]) or ""
-    assert "no permit was recorded" in restored
-    assert "no report was received" in restored
+    text = unknown_because(replace(run, needs=needs or run.needs), [replace(attempt, execution_id="job-7")])
+    assert ("job-7" in text) is is_named
 
 
 def test_every_reason_has_a_message_and_an_unknown_reason_is_still_readable() -> None:
@@ -60,21 +55,13 @@ def test_every_reason_has_a_message_and_an_unknown_reason_is_still_readable() ->
     assert "disk on fire" in (unknown_because(run, [replace(attempt, reason="disk_on_fire")]) or "")
 
 
-def test_explanations_are_well_formed_with_complete_commands() -> None:
+@pytest.mark.parametrize("reason", [*LOSS_REASONS, None])
+@pytest.mark.parametrize("state", [AttemptState.UNKNOWN, AttemptState.QUIESCED])
+def test_an_explanation_is_short_and_names_no_internals(reason, state):
     run, attempt = unknown()
-    with_evidence = replace(attempt, evidence="2026-01-01T00:00:00Z lose accepted\n2026-01-01T00:00:01Z pid 9 gone")
-    explanation = (
-        unknown_because(run, [with_evidence, replace(attempt, n=2), replace(attempt, n=3, state=AttemptState.FAILED)])
-        or ""
-    )
-    assert (
-        "Evidence: 2026-01-01T00:00:00Z accepted. Evidence: 2026-01-01T00:00:01Z report: pid 9 gone. Attempt 2 on"
-        in explanation
-    )
-    words = "--row-revision 12 --config DIR/recovery.toml --attester NAME --statement TEXT --evidence TEXT"
-    assert explanation.endswith(f"then say so: fencepost attest r1 1 {words} and fencepost attest r1 2 {words}")
-    assert explanation.isprintable()
-    assert ".." not in (unknown_because(run, [replace(attempt, reason="it said so.")]) or "")
+    text = " ".join(explain_uncertainty(run, [replace(attempt, reason=reason, state=state, host="web-1")]))
+    assert 0 < len(text.split()) <= 45
+    assert not [word for word in ("permit", "token", "incarnation", "revision", "attest") if word in text]
 
 
 def test_the_waiting_reason_of_a_pending_run() -> None:
@@ -108,36 +95,22 @@ def test_a_run_is_stranded_only_if_no_worker_can_run_it(waits):
 def test_an_attested_attempt_still_has_an_unknown_result() -> None:
     run, attempt = unknown()
     explanation = unknown_because(run, [replace(attempt, state=AttemptState.QUIESCED)]) or ""
-    assert explanation.startswith("Attempt 1 has stopped: recovery staff attested to this. Known: its permit")
     assert explanation.endswith("Its result and effects remain unknown.")
 
 
-def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
-    run, attempt = unknown()
-    dead = replace(attempt, reported_status="gone", execution_id="process 7", started_ms=NOW_MS)
-    call = replace(run, needs="billing.close", idempotent=True)
-    explanation = unknown_because(call, [dead]) or ""
-    assert "Set `on_unknown`" not in unknown_because(replace(call, idempotent=None), [dead])
-    assert (
-        "on worker w1 is unknown: its process is dead, and no report will come: it needs an attestation. "
-        in explanation
-    )
-    assert "Not known: how far it got" in explanation
-    assert "external work started by the task has stopped, then say so: fencepost attest" in explanation
-    assert "fencepost attest r1 1 --row-revision" in explanation
-    proving = unknown_because(replace(call, on_unknown="prove"), [dead]) or ""
-    assert ("Set `on_unknown`" in explanation, "Set `on_unknown`" in proving) == (True, False)
-    assert "it needs an attestation or, outside a container, a reboot of its host. " in proving
-    released = unknown_because(replace(call, on_unknown="release"), [replace(dead, released=True)]) or ""
-    assert "no report will come. " in released
-    assert "A report from its worker can still settle this" in unknown_because(run, [dead])
-    assert "A worker that is still running can report" in unknown_because(call, [replace(dead, reported_status=None)])
+def test_only_an_in_process_task_is_known_to_have_ended_with_its_worker():
+    command, attempt = unknown()
+    task, dead = replace(command, needs="billing.close"), replace(attempt, reported_status="gone")
+    assert "ended: its worker crashed" in unknown_because(task, [dead])
+    assert "that it started may still be running" in unknown_because(task, [dead])
+    for run, doubtful in ((command, dead), (task, attempt)):
+        assert "Attempt 1 may still be running" in unknown_because(run, [doubtful])
 
 
 def test_a_pod_must_be_deleted_before_it_is_attested() -> None:
     run, attempt = unknown()
     advice = unknown_because(replace(run, needs="@pod"), [attempt]) or ""
-    assert advice.index("delete the pod") < advice.index("verify on its node") < advice.index("fencepost attest")
+    assert advice.index("delete the pod") < advice.index("verify on its node")
 
 
 @pytest.mark.parametrize(
@@ -157,44 +130,18 @@ def test_an_isolated_task_is_explained_like_a_command() -> None:
         assert unknown_because(replace(command, needs="billing.close"), [each]) == unknown_because(command, [each])
 
 
-def test_advice_suggests_restarting_the_worker_only_where_that_can_help() -> None:
-    run, attempt = unknown()
-    lost, first = (
-        replace(attempt, reason="worker_out_of_contact"),
-        "If its worker is down, restart it first: ",
-    )
-    explanation = unknown_because(run, [lost]) or ""
-    assert (
-        explanation.index(first)
-        < explanation.index("verify on the worker's host")
-        < explanation.index("fencepost attest")
-    )
-    assert first in (unknown_because(replace(run, needs="@remote"), [lost]) or "")
-    came_back, call = replace(lost, reported_status="gone"), replace(run, needs="billing.close")
-    for cannot_tell in ((run, came_back), (run, attempt), (call, lost), (replace(run, endpoint="ledger"), lost)):
-        assert first not in (unknown_because(cannot_tell[0], [cannot_tell[1]]) or "")
-
-
-def test_no_report_resolves_an_attempt_left_open_by_a_restore() -> None:
-    run, attempt = unknown()
-    restored = unknown_because(run, [replace(attempt, reason="restored", worker="", incarnation="")]) or ""
-    assert "Attempt 1 is unknown: the cluster was restored from a backup" in restored
-    assert "kept as evidence but cannot settle the run: verify on the worker's host" in restored
-
-
 @pytest.mark.parametrize("execution_id", [None, "3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905"])
 @pytest.mark.parametrize(("fields", "is_proof"), [("{}", True), ('{"same_ledger":false}', False)])
 def test_a_command_whose_host_rebooted_is_known_to_have_stopped(execution_id, fields, is_proof) -> None:
     run, attempt = unknown()
     attempt = replace(attempt, execution_id=execution_id, evidence=f'[1,"quiet","{recovery._REBOOTED}",{fields}]')
     text = unknown_because(run, [attempt]) or ""
-    assert ("Its host proved that the job has stopped" in text) is is_proof
-    assert ("is unknown: its host rebooted, so the job has stopped" in text) is is_proof
-    for doubt in ("whether it is alive", "can still settle this", "verify on the worker's host"):
+    assert ("its host rebooted" in text) is is_proof
+    for doubt in ("Attempt 1 may still be running", "verify on the worker's host"):
         assert (doubt in text) is not is_proof
 
 
 def test_another_proof_of_stop_is_not_called_a_reboot():
     run, attempt = unknown()
     attempt = replace(attempt, reason="incarnation_replaced", evidence='[1,"quiet","its cgroup is empty",{}]')
-    assert "is unknown: the job has stopped without a result." in unknown_because(run, [attempt])
+    assert "the job has stopped without a result" in unknown_because(run, [attempt])

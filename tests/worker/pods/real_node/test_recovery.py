@@ -92,7 +92,7 @@ def test_a_removed_container_is_shown_to_have_run_after_a_worker_restart(pods):
     reason = pods.wait_for_state(run_id, "Unknown", within_s=3 * HANG_S)["reason"]
     assert reason in {"cannot_tell", "incarnation_replaced"}  # the worker's report races its next poll
     pods.expect(run_id, "Unknown", reason, starts=ONCE, evidence=evidence, record="container-removed")
-    assert "cancelling the run settles it" in pods.shown(run_id)
+    assert "has stopped without a result" in pods.shown(run_id)
     pods.cancel(run_id)
     pods.expect(run_id, "Cancelled", starts=ONCE)
 
