@@ -9,6 +9,7 @@ import structlog
 from fencepost.log import use_own_logger
 from fencepost.process.dev.dev_worker import dev_log_processors
 from fencepost.process.system import JSON_LINE, open_stderr_log
+from fencepost.process.worker.task_labels import current_label
 from fencepost.worker.engine.python_tasks.integrations import optional
 from fencepost.worker.engine.python_tasks.task_result import EscapingFormatter
 
@@ -81,7 +82,9 @@ class _DefaultRenderer(structlog.dev.ConsoleRenderer):
             self._is_customized = True
 
     def add_fields(self, logger: object, method: str, event: Any) -> Any:  # noqa: ANN401 - as for any processor
-        """Add the level and time. This is a separate processor, so that an application can replace only the renderer."""
+        """Add the job, level and time. This is a separate processor, so that an application can replace only the renderer."""
+        if label := current_label():
+            event.setdefault("job", label)
         for step in self._console_steps if self._is_customized else self._json_steps:
             event = step(logger, method, event)
         return event

@@ -34,6 +34,7 @@ from fencepost.process.worker.orphans import adopt_orphans
 from fencepost.process.worker.other_systems import supported_tasks, with_supported_kinds
 from fencepost.process.worker.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.worker.remote_engine import open_remote_engine
+from fencepost.process.worker.task_labels import label_standard_streams
 from fencepost.process.worker.worker_health import resident_mib
 from fencepost.process.worker.worker_logging import configure_worker_logging
 from fencepost.process.worker.worker_probes import WorkerProbes
@@ -96,6 +97,7 @@ def run(
     file_to_reload = _file_to_reload(config, config_file)
     forks.reset_signals_in_children()
     configure_worker_logging(config.name)
+    label_standard_streams()
     enable_crash_dumps()
     config = with_supported_kinds(config)
     refuse_root_by_hand("worker", config.name, config.data_dir)

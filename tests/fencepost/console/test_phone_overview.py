@@ -99,4 +99,4 @@ async def test_a_task_without_output_has_one_note_and_no_panels():
         await window.locator(".out .note").nth(1).wait_for(state="attached")
         text = await window.inner_text("#main")
     assert "Standard" not in text
-    assert text.count("writes to its application's log") == 1
+    assert text.count("is in that worker's log") == 1

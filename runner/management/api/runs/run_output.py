@@ -91,8 +91,8 @@ def _attempt_with_output(db: sqlite3.Connection, request: OutputRequest, princip
     attempt = launched[-1]
     if run.kind == "task" and attempt.execution_id is not None and not has_keeper(attempt):
         detail = (
-            f"Task {run.needs} writes to its application's log, and `fencepost show` has its result."
-            ' Set isolation="process" on the task to capture its output.'
+            f"Task {run.needs} ran inside worker {attempt.worker}, so its output is in that worker's log;"
+            f' search it for {run.run_id[-8:]}. To have its output stored, give the task isolation="process".'
         )
         raise Problem(409, "Conflict", detail, "not_done")
     return attempt

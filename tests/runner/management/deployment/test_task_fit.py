@@ -161,7 +161,7 @@ async def test_task_output_requests_point_to_the_application_log() -> None:
     live.commit(ReportOp("w1", accept))
     reply = await owner.ask("GET", f"/v1/runs/{run_id}/output")
     assert reply.status == 409
-    assert "writes to its application's log" in decoded(reply)["detail"]
+    assert "is in that worker's log" in decoded(reply)["detail"]
 
 
 async def test_status_reports_one_pending_job_per_missing_task() -> None:
