@@ -184,7 +184,7 @@ class Shell:
         yield
         is_for_person = not arguments.json and not self.pipes()  # cron would mail a zero
         if found.count or found.is_capped or is_for_person:
-            self.warn(f"{found.summary}; see `fencepost unknown`" if found.unknown else found.summary)
+            self.warn(f"{found.summary}; run `fencepost recover`" if found.unknown else found.summary)
 
     def warn_if_clock_halted(self, arguments: Namespace) -> None:
         """Warn a person that the times just printed will pass without a run, because the clocks are not trusted."""

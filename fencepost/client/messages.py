@@ -166,13 +166,13 @@ class Response:
         return is_server_error or self.is_from_intermediary or STALE_HEADER in self.headers
 
     def error_message(self, voter: str) -> str:
-        """Return the error as one printable line that names the voter."""
+        """Return the error as one printable line. It names the voter only if another might answer differently."""
         problem = self.problem
         detail = problem.detail or problem.title or http.client.responses.get(self.status, "no details")
         if self.is_from_intermediary:
             detail += "; this is not a Fencepost response, so check the URL and any proxy"
         stale = "" if self.stale_index is None else f", stale: local state at applied index {self.stale_index}"
-        line = f"{detail} (HTTP {self.status} from {voter}{stale})"
+        line = f"{detail} (HTTP {self.status} from {voter}{stale})" if self.is_local_fault else detail
         return "".join(char if char.isprintable() else " " for char in line)
 
 
@@ -215,7 +215,7 @@ def refusal_error(voter: str, response: Response) -> Failure:
         return NoResponse(response.error_message(voter))
     if response.status == HTTPStatus.UNAUTHORIZED:  # the server gives unauthenticated callers no details
         return Unauthenticated(
-            f"the credential is invalid, expired or revoked; ask its issuer for a new one (HTTP 401 from {voter})"
+            f"the credential is invalid, expired or revoked at {voter}; ask its issuer for a new one"
         )
     problem, kind = response.problem, _ERRORS.get(response.status, Failure)
     error = kind(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)

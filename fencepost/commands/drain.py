@@ -118,7 +118,7 @@ def _awaited_attempts(worker: str, shell: Shell) -> list[_OpenAttempt]:
     if attempts and all(each.unresolved for each in attempts):
         _list_attempts(attempts, shell)
         count = plural(len(attempts), "attempt")
-        raise _GaveUp(f"{count} on {worker} may still be running; see `fencepost unknown`. The worker stays drained")
+        raise _GaveUp(f"{count} on {worker} may still be running; run `fencepost recover`. The worker stays drained")
     return attempts
 
 

@@ -214,10 +214,10 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
                 each.fetch_written()
     except Forbidden, NoResponse, Unauthenticated:
         raise
-    except Failure:
+    except Failure as error:
         _show_stored_tail(attempt, run := _fetch_run(attempt))
         _show_log_url(shell, run)
-        raise
+        raise Failure(error.summary, code=error.code) from error  # without the voter, which is not at fault
     return _print_buffered_output(arguments, attempt, streams)
 
 

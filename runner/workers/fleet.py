@@ -1,6 +1,5 @@
 """Explains why the connected workers cannot start a target. Every warning, status line and alert about that uses this."""
 
-import re
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -122,13 +121,12 @@ class Fleet:
             declared.remove(REQUIRED)
         elif NOT_REQUIRED in declared:
             declared.add(REQUIRED)
-        missed = " and ".join(name for name in unset if name in declared)
+        missed = ", ".join(name for name in unset if name in declared)
         if not missed:
             return None
-        settings = re.sub(r"required\w*|idempotent", r"setting `\g<0>`", missed)
         return (
-            f"the {settings} that task {call.task} declares will not apply; import the task where you submit or apply it"
-            f" (`--tasks MODULE`), or set {missed} there"
+            f"task {call.task} is not imported here, so its settings are ignored: {missed};"
+            " import it (`--tasks MODULE`), or set them yourself"
         )
 
     def _task_defaults(self, task: str, pool: str, namespace: str) -> set[str]:

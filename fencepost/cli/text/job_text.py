@@ -80,16 +80,20 @@ def _explain(job: JobForm, run: ShowForm | None) -> Iterator[output.Part]:
     if job.resolution:
         yield f"It was {job.resolution.summary}."
     if run is not None:
-        if run.waits_for:
-            yield f"It waits for {run.waits_for}."
-        yield from run_details_text.summarize_uncertainty(run)
-        if run.caution:
-            yield f"Before you run it again: {run.caution}"
-        yield from run_details_text.point_to_recover(run)
+        yield from _explain_run(run)
     elif job.outstanding:
         yield output.Bad("It needs a decision. Run `fencepost recover`.")
     if job.run_id is not None:
         yield f"For its attempts, see `fencepost show {job.run_id}`."
+
+
+def _explain_run(run: ShowForm) -> Iterator[output.Part]:
+    if run.waits_for:
+        yield f"It waits for {run.waits_for}."
+    yield from run_details_text.summarize_uncertainty(run)
+    if run.caution:
+        yield f"Before you run it again: {run.caution}"
+    yield from run_details_text.point_to_recover(run)
 
 
 def job_fields(job: JobForm) -> list[output.Part]:

@@ -13,7 +13,16 @@ from msgspec.structs import replace
 
 from fencepost.client import api
 from fencepost.client.formatting import cell, format_duration
-from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, is_of_job, last_attempt, printed_name
+from fencepost.client.records import (
+    IN_PROGRESS,
+    AnyRun,
+    describe_reason,
+    duration_s,
+    first_due,
+    is_of_job,
+    last_attempt,
+    printed_name,
+)
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
@@ -461,5 +470,5 @@ def format_run(row: AnyRun) -> str:
     if last and last.exit_code and row.reason != "timeout":
         parts.append(f"exit code {last.exit_code}")
     elif row.reason:
-        parts.append(f"({row.reason})")
+        parts.append(f"({describe_reason(row.reason)})")
     return f"{clock}  {cell(' '.join(parts))}"

@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.management.advice.outstanding.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
-from fencepost.runner.management.deployment.findings import Finding, Level
+from fencepost.runner.management.deployment.findings import Code, Finding, Level
 from fencepost.runner.management.deployment.required_defaults import describe_new_defaults
 from fencepost.runner.management.deployment.wording import describe
 from fencepost.runner.management.forms.advice import Advice, Offer
@@ -76,7 +76,9 @@ class Report:
         texts = list(map(self._describe_refused, findings))
         # `force` leaves a caution of a recorded finding, which `strict` refuses too.
         is_strict = self.context.request.options.strict and bool(warned or any(each.recorded for each in refused))
-        advice = explain_refused_findings(texts, is_strict=is_strict, needs_force=bool(refused))
+        # Forcing an omission leaves the schedule running, and the next apply is refused again.
+        needs_force = any(each.code not in {Code.OMITTED, Code.UNADOPTED} for each in refused)
+        advice = explain_refused_findings(texts, is_strict=is_strict, needs_force=needs_force)
         reason = STRICT if is_strict else refused[0].rule.error_code
         detail = {"cautions": to_builtins([each.caution for each in findings if each.caution])}
         if reason == POSSIBLE_DUPLICATE and (copy := refused[0].caution):

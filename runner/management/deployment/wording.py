@@ -23,7 +23,6 @@ _LEFT_RUNNING: Final = (
     " if you removed it, delete each, as with `fencepost delete {first}`"
 )
 _IF_RENAMED: Final = 'if you renamed {first}, add renamed_from = "{name}"'
-_FORCE_IS_TEMPORARY: Final = "until you do one of these, every apply is refused"
 _IMMEDIATE_REPEAT: Final = "{schedule}: this takes effect immediately, so {period} gets a further run at {at}"
 _SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
@@ -58,10 +57,8 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " of both; unless both should run, remove one and apply with --prune"
     ),
     Code.OMITTED: (
-        "{schedule}: last applied from {source}, and left running although this apply omits it;"
-        " if that was another team's deployment with the same name, give yours its own with --set NAME;"
-        " if you removed it, add {options}; " + _IF_RENAMED + "; if you moved it to another file or module, apply both"
-        " together; " + _FORCE_IS_TEMPORARY
+        "{schedule}: no longer in {source}; if another team deploys that name too, use your own --set NAME;"
+        " if you removed it, add {options}; " + _IF_RENAMED
     ),
     Code.OMITTED_AND_IDLE: (
         "{schedule}: last applied from {source}, and no longer declared; it stays, because it is finished or paused"
@@ -70,8 +67,8 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
     Code.LEFT_BY_PRUNING: f"{_LEFT_RUNNING}; {_IF_RENAMED}",
     Code.REPLACES_OTHER_SOURCE: (
         "{schedule}: belongs to {old}, and {new} replaces it with other work; if they are unrelated, choose another"
-        " name or namespace; to edit it for its owner, use `fencepost apply -f - < FILE`; if it is yours, and"
-        " your file's name varies, take it over, and from then on apply it with the same --set NAME"
+        " name or namespace; to edit it for its owner, use `fencepost apply -f - < FILE`; if your file's name varies,"
+        " always give the same --set NAME"
     ),
     Code.RETURNS_PAUSED: "{schedule}: disabled before it was pruned, and still disabled; see `fencepost enable`",
     Code.TAKEN_OVER: "{schedule}: taken over from {old} by {new}",
@@ -207,8 +204,7 @@ def _describe_unadopted(finding: Finding, _: Offer | None) -> str:
     return (
         f"last applied from {finding.facts['source']} whose name was not recorded, so --prune leaves it running;"
         f" if you removed it, delete each, as with `fencepost delete {first}`; {_IF_RENAMED.format_map(finding.facts)};"
-        f" otherwise first apply the file or module that declares it, or keep it with `{keep_command(first)}`;"
-        f" {_FORCE_IS_TEMPORARY}"
+        f" otherwise first apply the file or module that declares it, or keep it with `{keep_command(first)}`"
     )
 
 

@@ -20,7 +20,7 @@ _STATES: Final = {
     RunState.PENDING: "is waiting to start",
     RunState.ACTIVE: "is still running",
     RunState.CANCELLING: "is being stopped",
-    RunState.UNKNOWN: "is Unknown",
+    RunState.UNKNOWN: "may still be running",
     RunState.SUCCEEDED: "succeeded",
     RunState.FAILED: "failed",
     RunState.CANCELLED: "was cancelled",
@@ -28,7 +28,7 @@ _STATES: Final = {
     RunState.SKIPPED: "was skipped",
 }
 _STATES_BY_REASON: Final[dict[tuple[RunState, str | None], str]] = {
-    (RunState.CANCELLING, UNRESOLVED): "was cancelled, and its stop is not confirmed",
+    (RunState.CANCELLING, UNRESOLVED): "was cancelled, but may still be running",
     (RunState.CANCELLED, POSSIBLY_COMPLETE): "was cancelled, but may be complete",
     (RunState.QUIESCED, INTERRUPTED): "was interrupted, and may or may not have finished",
     (RunState.SKIPPED, MISSED_WINDOW): "was skipped, because it did not start within its catch-up window or deadline",
@@ -111,9 +111,9 @@ def describe_run(run: Run, leftovers: str = "") -> Advice:
     """
     if leftovers:
         return Advice(f"{_STATES[run.state]}: {leftovers}")
-    if run.state is RunState.ACTIVE:
-        return Advice(_STATES[run.state], "to stop it, run {}", f"fencepost cancel {run.run_id}")
     state = _STATES_BY_REASON.get((run.state, run.reason), _STATES[run.state])
+    if run.state is RunState.UNKNOWN or run.reason == UNRESOLVED:
+        return Advice(state, "run {}", "fencepost recover")
     return Advice(state, "see {}", f"fencepost show {run.run_id}")
 
 

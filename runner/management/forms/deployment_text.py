@@ -53,10 +53,11 @@ def explain_refused_findings(texts: Sequence[str], *, is_strict: bool, needs_for
         ways.append("with --force")
     way = " and ".join(ways)
     if unlisted := len(texts) - len(sentences):
-        sentences.append(f"A dry run {way} lists {unlisted} more")
+        sentences.append(f"A dry run {way or 'with --force'} lists {unlisted} more")
     if is_strict:
         sentences.insert(0, "--strict allows no guess, and no repeated or dropped work")
-    sentences.append(f"If this is intended, apply once {way}{' (force=True in Python)' if needs_force else ''}")
+    if way:
+        sentences.append(f"If this is intended, apply once {way}{' (force=True in Python)' if needs_force else ''}")
     return Advice(". ".join(sentences))
 
 

@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     was_left_out,
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms import shifted_occurrences
@@ -194,8 +195,9 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
 def without_held_backfill(
     commit: Commit, form: WhyForm, backfill: ActionForm | None, row: Schedule, verdict: Verdict, at_ms: int
 ) -> tuple[WhyForm, ActionForm | None]:
-    """Take the backfill out of the result of `with_verdict`, if `once` would refuse its permit."""
-    if backfill is None:
+    """Take the backfill out of the result of `with_verdict`, if `once` would refuse it or its blocker is unfinished."""
+    blocker = queries.run(commit.tables, form.run_id) if form.what == "overlap" and form.run_id else None
+    if backfill is None or (blocker is not None and blocker.state not in TERMINAL):
         return form, None
     if isinstance(verdict.record, Run):
         period = explained_period(commit, verdict.record)

@@ -163,7 +163,7 @@ def test_a_voter_without_an_owner_fails_over_at_once() -> None:
 def test_retries_honor_retry_after_until_the_budget_runs_out(status: int) -> None:
     time = Time()
     script = [problem(status, "not_done", Retry_After="4")] * 9
-    with ScriptedVoter(*script) as voter, pytest.raises(Failure, match=rf"not done: as scripted \(HTTP {status}"):
+    with ScriptedVoter(*script) as voter, pytest.raises(Failure, match="not done: as scripted"):
         client(voter.url, time=time).change(CANCEL, KEY)
     assert time.pauses == pytest.approx([4.05, 4.05], abs=0.05)
 
@@ -180,7 +180,7 @@ def test_a_refusal_is_final_and_says_why(status: int) -> None:
         for ask in (lambda c: c.change(CANCEL, KEY), lambda c: c.read(api.runs())):
             with pytest.raises(Failure) as caught:
                 ask(client(first.url, second.url))
-            assert str(caught.value) == f"run r1 is Succeeded  [2J (HTTP {status} from {first.url})"
+            assert str(caught.value) == "run r1 is Succeeded  [2J"
 
 
 def test_an_expired_or_revoked_credential_is_reported() -> None:

@@ -35,7 +35,7 @@ async def night():
 async def test_an_empty_list_of_outstanding_work_counts_what_has_no_result_yet():
     site = await night()
     for line, expected in {
-        "jobs --outstanding": "4 other required runs are unfinished, 3 of them Unknown; see `fencepost unknown`",
+        "jobs --outstanding": "4 other required runs are unfinished, 3 of them Unknown; run `fencepost recover`",
         "jobs --outstanding --json --state Failed --ended-since 1h": "4 other required runs are unfinished, 3 of",
         "jobs --outstanding --prefix w": "1 other required run is unfinished",
         "jobs --outstanding --task mail": "0 other required runs are unfinished",

@@ -124,7 +124,7 @@ def test_a_caller_that_has_not_imported_the_task_gets_the_safe_defaults(client, 
     monkeypatch.setattr(task_policy, "_policies", {})
     job = client.submit("pay", **JOB)
     (warning,) = job.warnings
-    assert "the setting `required` and setting `idempotent` that task pay declares will not apply" in warning
+    assert "ignored: required, idempotent;" in warning
     assert job.wait().outstanding
     assert job.status().idempotent is not True
 
@@ -155,4 +155,4 @@ def test_a_time_limit_that_would_be_lost_is_warned_of(client, monkeypatch):
     client.advance()
     monkeypatch.setattr(task_policy, "_policies", {})
     (warning,) = client.submit("pay", required=True, **JOB).warnings
-    assert "the setting `required_within` that task pay declares will not apply" in warning
+    assert "ignored: required_within;" in warning

@@ -71,9 +71,9 @@ def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
     client.advance()  # the worker advertises the task
     monkeypatch.setattr(task_policy, "_policies", {})
     (warning,) = client.submit("work", **JOB).warnings
-    assert "the retry and timeout that task work declares will not apply" in warning
+    assert "ignored: retry, timeout;" in warning
     (warning,) = client.put_schedule("shop/work", task="work", every=60, retry={"attempts": 1}).warnings
-    assert warning.startswith("shop/work: the timeout that task work declares will not apply")
+    assert (warning.startswith("shop/work: "), "ignored: timeout;" in warning) == (True, True)
 
 
 def test_a_schedule_that_lacks_the_idempotent_false_of_its_task_is_protected(client, monkeypatch):

@@ -364,7 +364,7 @@ def _advise_on_work(period: TriggerPeriod, record: Run | SkipRange) -> str:
         if record.state is RunState.PENDING and check_retry_now(commit, record) is None:
             return f"it waits for a retry; to start that now, run `{retry_now_command(record.run_id)}`"
         if record.state is RunState.UNKNOWN:
-            return "`fencepost unknown` shows how to settle it"
+            return "run `fencepost recover`"
         return f"wait for its result, or see `fencepost show {record.run_id}`"
     item = describe(commit.tables, record, without_polls, commit.version)
     if item.action:

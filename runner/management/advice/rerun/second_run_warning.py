@@ -57,7 +57,7 @@ class _Other(NamedTuple):
 
 
 def withdrawal(run: Run) -> str:
-    return f"withdraw this run before it starts with `fencepost cancel {run.run_id} --pending`"
+    return f"withdraw this run with `fencepost cancel {run.run_id} --pending`"
 
 
 def waits_for_retry(db: sqlite3.Connection, run: Run) -> bool:
@@ -85,16 +85,16 @@ def warn_of_second_run(commit: Commit, period: ManualPeriod, *, makes_up: bool) 
     other = min(same_work or occurrences, key=lambda each: each.time.date != period.time.date, default=None)
     if other is None:
         return None
-    advice = _advise_one_run(period, other) if same_work else OTHER_PARAMS
+    advice = _advise_one_run(commit, period, other) if same_work else OTHER_PARAMS
     return f"{_describe_repeat(period)}: {other.description}; {advice}"
 
 
-def _advise_one_run(period: ManualPeriod, other: _Other) -> str:
-    """A free worker starts the manual run before anyone can withdraw it, so also say how to stop the other run."""
-    advice = f"unless you meant an extra run, {withdrawal(period.run)}"
-    if other.remedy is None or not period.may_do_work_of(other.time):
-        return advice
-    return f"{advice}; only if that is refused, wait until this run has succeeded, and then {other.remedy}"
+def _advise_one_run(commit: Commit, period: ManualPeriod, other: _Other) -> str:
+    """A free worker starts the manual run before anyone can withdraw it, so prefer a pause that skips only the other."""
+    can_pause = other.time.at_ms > commit.head.now_ms and period.schedule.schedule_id == period.root.schedule_id
+    if can_pause and other.remedy is not None and period.may_do_work_of(other.time):
+        return f"unless you meant an extra run, let this one succeed, and {other.remedy}"
+    return f"unless you meant an extra run, {withdrawal(period.run)}"
 
 
 def enable_warnings(commit: Commit, enabled: Schedule) -> list[str]:
@@ -173,7 +173,7 @@ def _with_dependants(db: sqlite3.Connection, first: Schedule) -> Iterator[Schedu
 
 
 def _describe_repeat(period: ManualPeriod) -> str:
-    return f"{period.schedule.spec.qualified_name} is not idempotent, and may run twice for {period.name}"
+    return f"{period.schedule.spec.qualified_name} may run twice for {period.name}"
 
 
 def _may_do_work(run: RunSummary) -> bool:
@@ -268,7 +268,7 @@ def _describe_coming(commit: Commit, period: ManualPeriod, at_ms: int) -> _Other
     """Return None if a pause with an end will leave the occurrence out."""
     schedule, time = period.schedule, period.time_of_occurrence(at_ms)
     due_ms = due_times.due_ms(period.root, at_ms)
-    occurrence = f"the occurrence due {format_timestamp(due_ms)}"
+    occurrence = f"the run due {format_timestamp(due_ms)}"
     is_past = due_ms <= commit.head.now_ms
     for link in _chain_of(commit.tables, schedule):
         if link.enabled or (link.resume_ms is not None and link.resume_ms <= due_ms):
@@ -280,10 +280,10 @@ def _describe_coming(commit: Commit, period: ManualPeriod, at_ms: int) -> _Other
             condition = "before then"
         else:
             return None
-        description = f"{occurrence} will also run if {link.spec.qualified_name} is enabled {condition}"
+        description = f"{occurrence} will also start if {link.spec.qualified_name} is enabled {condition}"
         return _Other(time, description, is_certain=False, needs_catch_up=needs_catch_up)
     if schedule.schedule_id != period.root.schedule_id:
-        description = f"{occurrence} will also run, after {period.root.spec.qualified_name}"
+        description = f"{occurrence} will also start, after {period.root.spec.qualified_name}"
         return _Other(time, description, _pause_of_dependant(commit, period, at_ms))
     if is_past:
         remedy = _cancellation(occurrence_run_id(commit.head, schedule, at_ms))
@@ -291,7 +291,7 @@ def _describe_coming(commit: Commit, period: ManualPeriod, at_ms: int) -> _Other
         remedy = _pause(schedule, due_ms + 1_000)
     if commit.cache.dependants(*schedule.spec.full_name):
         remedy += "; stopping that occurrence leaves out its dependants too"
-    return _Other(time, f"{occurrence} will also run", remedy)
+    return _Other(time, f"{occurrence} will also start", remedy)
 
 
 def _pause_of_dependant(commit: Commit, period: ManualPeriod, due_ms: int) -> str:
@@ -305,7 +305,7 @@ def _pause_of_dependant(commit: Commit, period: ManualPeriod, due_ms: int) -> st
 
 def _pause(schedule: Schedule, until_ms: int | None) -> str:
     until = "" if until_ms is None else f" --until {format_timestamp(until_ms)}"
-    return f"skip that occurrence with `fencepost disable {schedule.spec.qualified_name}{until}`"
+    return f"skip that one with `fencepost disable {schedule.spec.qualified_name}{until}`"
 
 
 def _chain_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:

@@ -160,10 +160,7 @@ def _warn_of_unknown(db: sqlite3.Connection, run: Run) -> str | None:
     held = next((each for each in _other_runs(db, run, RunState.UNKNOWN) if each.ended_ms is None), None)
     if held is None:
         return None
-    return (
-        f"run {held.run_id} is Unknown, so it may have done this work or still be doing it;"
-        " `fencepost unknown` shows how to settle it"
-    )
+    return f"run {held.run_id} is Unknown, so it may have done this work or still be doing it; run `fencepost recover`"
 
 
 def _find_waiting(commit: Commit, period: ManualPeriod) -> _Undone | None:

@@ -33,7 +33,7 @@ _OTHER_RUN = re.compile(
     r"run \S+ (waits for a retry|is Unknown, so)|the latest occurrence, due|an? \w+ run .* this work"
     r"|it was backfilled|its success starts|the cluster was restored|the schedule('s times|'s history)"
     r"|the schedule was removed|(the schedule|its dependant \S+) (has|may have) been edited since[^;]*; check"
-    r"|\S+ required work is left out|\S+ is not idempotent, and may run twice for"
+    r"|\S+ required work is left out|\S+ may run twice for"
 )
 """Starts the warning of a trigger, enable, rerun or backfill about another run. It changes no period, so it excuses none."""
 _URL = "http://simulated.invalid"

@@ -97,7 +97,7 @@ def test_only_the_same_source_name_and_work_are_questioned_in_another_namespace(
 
 def test_force_accepts_an_omission_and_names_it(site):
     apply(site, jobs=[A, B])
-    assert apply(site, jobs=[A], status=1).count("--force") == 1
+    assert "--force" not in apply(site, jobs=[A], status=1), "it would leave the schedule running"
     assert "demo/b: " in apply(site, "--force", jobs=[A])
     assert next_commands(site) == ["a", "b"]
 

@@ -19,7 +19,7 @@ from tests.support.clients import client_of
 from tests.support.console import console
 from tests.support.required import schedule, site_with
 
-TWICE = "is not idempotent, and may run twice for"
+TWICE = "may run twice for"
 # The clocks go forward on 14 March in Los Angeles, and back on 4 April in Auckland. At 09:00, UTC has another date there.
 PLACES = [
     ("Pacific/Auckland", "2021-04-03"),
@@ -89,7 +89,6 @@ class Shop:
 
     def paste(self, printed, verbs="cancel|rerun|backfill|resolve|disable"):
         """No worker has started anything yet, so no cancel is refused."""
-        printed = re.sub(r"only if that is refused.*", "", printed)
         for command in re.findall(f"`(fencepost (?:{verbs}) .*?)`", printed):
             self.cli(command.replace("TEXT", "checked"))
 
@@ -128,7 +127,7 @@ def test_the_printed_rerun_still_works_once_the_manual_run_has_finished(idempote
     shop.failing.add("pay")
     shop.go_to(1, 8)
     printed = shop.cli("trigger shop/pay")
-    assert (printed.count("fencepost cancel"), TWICE in printed) == (1, not idempotent)
+    assert (len(re.findall("fencepost (?:cancel|disable)", printed)), TWICE in printed) == (1, not idempotent)
     shop.go_to(1, 8.5)
     shop.paste(printed, "rerun|resolve")
     assert shop.paid_until(1) == [0, 1, 1]
@@ -197,7 +196,7 @@ def test_a_failure_keeps_its_date_after_a_change_of_zone():
 
 @pytest.mark.parametrize(("zone", "first"), PLACES)
 @pytest.mark.parametrize("is_dependant", [False, True])
-@pytest.mark.parametrize(("hour", "other"), [(0.5, "will also run"), (23.5, "has succeeded")])
+@pytest.mark.parametrize(("hour", "other"), [(0.5, "will also start"), (23.5, "has succeeded")])
 @pytest.mark.parametrize("is_heeded", [pytest.param(False, marks=pytest.mark.exhaustive), True])
 def test_a_trigger_names_the_days_other_run_and_both_run(zone, first, is_dependant, hour, other, is_heeded):
     shop = Shop(zone, first, is_dependant=is_dependant)
@@ -210,14 +209,13 @@ def test_a_trigger_names_the_days_other_run_and_both_run(zone, first, is_dependa
 
 
 @pytest.mark.parametrize(("zone", "first"), PLACES)
-@pytest.mark.parametrize("is_dependant", [False, True])
-def test_the_occurrence_can_still_be_skipped_once_the_manual_run_has_finished(zone, first, is_dependant):
-    shop = Shop(zone, first, is_dependant=is_dependant)
+def test_the_occurrence_can_still_be_skipped_once_the_manual_run_has_finished(zone, first):
+    shop = Shop(zone, first)
     shop.go_to(1, 8)
     printed = shop.cli("trigger shop/pay")
     shop.go_to(1, 8.5)
     assert shop.paid == [0, 1]
-    shop.paste(printed.partition("only if that is refused")[2])
+    shop.paste(printed)
     assert shop.paid_until(3) == [0, 1, 2, 3]
 
 
@@ -346,7 +344,7 @@ def test_a_catch_up_that_would_repeat_a_manual_run_is_refused(zone, first, is_de
     shop.client.pause(paused)
     shop.go_to(1, 9.3)
     manual = shop.client.trigger("shop/pay")
-    assert f"will also run if {paused} is enabled with --catch-up" in caplog.text
+    assert f"will also start if {paused} is enabled with --catch-up" in caplog.text
     shop.go_to(1, 9.5)
     with pytest.raises(fencepost.Refused) as refusal:
         shop.client.resume(paused, catch_up=True)

@@ -306,7 +306,7 @@ async def test_a_trigger_warns_of_an_unknown_run_unless_it_is_released(on_unknow
     site.live.commit(LoseOp(run_id=lost, attempt=1, why="worker_out_of_contact"))
     assert (f"runs/{lost}" in await trigger_dialog(site)) is (on_unknown == "hold")
     printed = await site.cli("trigger demo/payout")
-    assert (printed.code, "`fencepost unknown`" in printed.out) == (Exit.DONE, on_unknown == "hold")
+    assert (printed.code, "`fencepost recover`" in printed.out) == (Exit.DONE, on_unknown == "hold")
 
 
 async def test_the_command_in_a_triggers_warning_settles_a_failure_that_is_not_required():

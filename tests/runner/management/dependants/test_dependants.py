@@ -71,11 +71,11 @@ async def test_each_occurrence_reports_what_it_waits_for_or_why_it_was_skipped()
         ((what, says),) = await why(owner, name, "01:00", "01:00")
         assert (what, says) == (
             "waits",
-            f"waits for demo/tick: its run is still running; to stop it, run `fencepost cancel {one}`",
+            f"waits for demo/tick: its run is still running; see `fencepost show {one}`",
         )
     live.commit(LoseOp(one, 1, "worker_out_of_contact"))
     ((what, says),) = await why(owner, "report", "01:00", "01:00")
-    assert says == f"waits for demo/tick: its run is Unknown; see `fencepost show {one}`"
+    assert says == "waits for demo/tick: its run may still be running; run `fencepost recover`"
     end(live, one, succeeded=True)
     assert [what for what, _ in await why(owner, "report", "01:00", "01:00")] == ["Pending"]
     ((what, says),) = await why(owner, "mail", "01:00", "01:00")
@@ -177,7 +177,7 @@ async def test_next_lists_waiting_occurrences_then_upstream_ones() -> None:
     waits, comes = decoded(await owner.ask("GET", "/v1/next", **(NAME | {"name": "mail"}), n="2"))
     assert (waits["skipped"], comes["skipped"]) == ("blocked", "blocked")
     assert comes["because"].startswith(
-        f"it runs after demo/tick: blocked by a run that is Unknown; see `fencepost show {one}`"
+        "it runs after demo/tick: blocked by a run that may still be running; run `fencepost recover`"
     )
 
 

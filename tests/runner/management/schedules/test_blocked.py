@@ -35,7 +35,7 @@ async def test_an_active_run_is_mentioned_but_does_not_block() -> None:
     assert (row["blocked"], row["next"]["at"]) == (None, "2026-01-01T00:01:00Z")
     assert "because" not in (await upcoming(owner))[0]
     first, second = await upcoming(owner, explain="true")
-    says = f"skipped if blocked by a run that is still running; to stop it, run `fencepost cancel {run_id}`"
+    says = f"skipped if blocked by a run that is still running; see `fencepost show {run_id}`"
     assert (first["skipped"], first["because"], second["because"]) == (None, says, None)
     assert (await upcoming(owner, explain="true", after="2027-01-01T00:00:00Z"))[0]["because"] is None
     await change(owner, "/v1/cancel", {"run_id": run_id}, 3)
@@ -46,15 +46,15 @@ async def test_an_active_run_is_mentioned_but_does_not_block() -> None:
 async def test_an_unknown_run_blocks_its_schedule_and_next_promises_nothing(overlap: str) -> None:
     owner, live, run_id = await started(overlap=overlap)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
-    says = f"blocked by a run that is Unknown; see `fencepost show {run_id}`"
+    says = "blocked by a run that may still be running; run `fencepost recover`"
     row = await listed(owner)
     assert (row["blocked"], row["next"]) == (
         {
             "why": "blocked",
             "run_id": run_id,
             "says": says,
-            "summary": "blocked by a run that is Unknown",
-            "command": f"fencepost show {run_id}",
+            "summary": "blocked by a run that may still be running",
+            "command": "fencepost recover",
         },
         None,
     )
@@ -70,9 +70,7 @@ async def test_an_unconfirmed_stop_blocks_too() -> None:
     owner, live, run_id = await started()
     await change(owner, "/v1/cancel", {"run_id": run_id}, 3)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
-    assert (
-        "was cancelled, and its stop is not confirmed; see `fencepost show" in (await listed(owner))["blocked"]["says"]
-    )
+    assert "`fencepost recover`" in (await listed(owner))["blocked"]["says"]
 
 
 async def test_under_allow_a_schedule_is_blocked_only_at_max_concurrent_uncertain_runs() -> None:

@@ -75,7 +75,7 @@ async def test_each_occurrence_reports_its_outcome_and_blocker() -> None:
     replay = "`fencepost backfill demo/tick --from 2026-01-01T02:00:00Z --to 2026-01-01T0{}:00:00Z --include-skipped --as-of g1r2` would run"
     assert (skipped["run_id"], skipped["says"]) == (
         run_id,
-        f"blocked by a run that {waits}; an overlapping run is Pending (run {run_id}); it may do this work; {replay.format(3)} them",
+        f"blocked by a run that {waits}",
     )
     assert excluded["says"] == "excluded from 2026-01-01 04:00 until 2026-01-01 05:00"
     assert planned["says"] == f"skipped if blocked by a run that {waits}"
@@ -122,7 +122,7 @@ async def test_future_occurrences_report_what_blocks_the_schedule() -> None:
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["run_id"]) == ("blocked", run_id)
-    assert row["says"].endswith(f"that is Unknown; see `fencepost show {run_id}`")
+    assert row["says"].endswith("`fencepost recover`")
     await change(owner, "/v1/delete", NAME, 7)
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["says"][:10]) == ("deleted", "deleted at")
