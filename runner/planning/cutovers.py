@@ -200,6 +200,7 @@ def _read_former(source: Schedule, now_ms: int, since_ms: int | None) -> _Former
 def _decided_times_ms(row: Schedule, now_ms: int) -> Iterator[int]:
     """Yield the times up to which a schedule's occurrences are no longer open, although they may still be to come."""
     yield from (row.watermark_ms, row.move_state.calendar_from_ms, row.move_state.lost_until_ms)
+    yield from row.move_state.carried  # these keep their times under any calendar
     yield from (last_ms for _, last_ms in row.early_spans_ms)
     # Releases up to 0.12.0 repaired a change of times. The calendar does not show the periods that they concern.
     yield from (each.end_ms - 1 for each in row.served_periods)

@@ -160,8 +160,7 @@ def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int) -> dict[st
             continue
         restored_ms = head.restored_ms or 0
         lost_ms = (row.watermark_ms, restored_ms) if row.watermark_ms < restored_ms else None
-        # Under `shift`, it is not the clock that separates the nominal times which must stay from those to come.
-        kept_ms = max(row.watermark_ms, row.move_state.until_ms) if row.is_shifted else None
+        kept_ms = _offsets_kept_until_ms(row, now_ms)
         try:
             offsets = updated_offsets(row.spec, row.zone_offsets, now_ms, lost_ms, kept_until_ms=kept_ms)
         except BadExpression:
@@ -169,6 +168,17 @@ def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int) -> dict[st
         if offsets is not None:
             pins[row.schedule_id] = PinZone(row.schedule_id, row.definition_revision, row.watermark_ms, offsets)
     return pins
+
+
+def _offsets_kept_until_ms(row: Schedule, now_ms: int) -> int | None:
+    """Return the time that separates the occurrences which must stay from those to come, unless the clock does.
+
+    A new occurrence that moved to before the end of the former times would be lost.
+    """
+    former_ms = 0 if row.splice is None else row.splice.until_ms
+    if row.is_shifted:
+        return max(row.watermark_ms, row.move_state.until_ms, former_ms)
+    return former_ms if former_ms > now_ms else None
 
 
 def plan_due(

@@ -3,7 +3,7 @@
 import random
 from collections import Counter
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise, takewhile
+from itertools import pairwise, product, takewhile
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -11,14 +11,16 @@ from msgspec import json
 from msgspec.structs import replace
 
 from fencepost.models.shift import Shift
-from fencepost.runner.calendar import occurrences, tallies
+from fencepost.runner.calendar import occurrences, tallies, zones
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.cutovers import decide
+from fencepost.runner.planning.due_schedules import zone_pins
 from fencepost.runner.planning.edited_rows import edited_row
-from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, Manual, ServedPeriod
+from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, Manual, Moves, ServedPeriod
 from tests.support.checkpoint import spec
+from tests.support.zones import zone_with
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Tokyo", "Australia/Sydney", "Pacific/Honolulu"]
@@ -174,8 +176,9 @@ def test_nothing_counts_from_before_the_creation():
     [
         {"early_spans": json.encode([(ms("04-11 06:00"), ms("04-11 06:30"))]).decode()},
         {"served": json.encode([ServedPeriod(0, ms("04-12 00:00"), 1, None, 1, 1)]).decode()},
+        {"moves": json.encode(Moves(carried=(ms("04-11 06:00"),))).decode()},
     ],
-    ids=["run early by a wrong clock", "served under 0.12.0"],
+    ids=["run early by a wrong clock", "served under 0.12.0", "shifted into a pause"],
 )
 def test_the_former_times_stay_for_a_period_that_is_already_decided(state):
     schedule = Edited(SIX)
@@ -239,3 +242,25 @@ def test_an_interval_of_several_days_keeps_its_gaps():
         rng = random.Random(seed)
         runs = play(rng, 14 * DAY_MS, lambda zone, rng=rng: times(Every(14 * 86_400, rng.randrange(14) * DAY_MS), zone))
         assert all(7 * DAY_MS <= later - each <= 21 * DAY_MS for (each, _), (later, _) in pairwise(runs)), seed
+
+
+@pytest.mark.parametrize("offset_h", [1, -1])
+@pytest.mark.parametrize("former_zone", ["UTC", "Europe/Berlin"])
+def test_an_update_of_tzdata_during_a_pending_cutover_keeps_each_date(monkeypatch, former_zone, offset_h):
+    def install(rules):
+        monkeypatch.setattr(zones, "zone", lambda name: UTC if name == "UTC" else rules)
+        for pin in zone_pins([edited.row], head(edited.now_ms), edited.now_ms).values():
+            edited.row = replace(edited.row, zone_offsets=pin.offsets)
+
+    old, new, edit_ms = zone_with(0), zone_with(offset_h * 3_600), ms("04-10 12:05")
+    for former, later, wait_h in product(("30 23", "15 12", "45 11"), ("15 0", "0 12", "30 12", "0 23"), (0, 11, 12)):
+        edited = Edited(times(f"{former} * * *", former_zone), ms("04-09 00:00"))
+        install(old)
+        assert edited.edit(edit_ms, times(f"{later} * * *", "Europe/Berlin"))
+        install(old)
+        edited.advance(edit_ms + wait_h * HOUR_MS)
+        install(new)
+        edited.advance(ms("04-14 06:00"))
+        timing = whole_timing(edited.row)
+        days = [datetime.fromtimestamp(at_ms / 1000, timing.in_force(at_ms).zone).day for at_ms, _ in edited.runs]
+        assert days[:5] == [9, 10, 11, 12, 13], (former, later, wait_h)
