@@ -45,7 +45,7 @@ def build_preview(commit: Commit, plan: ApplyPlan, report: Report) -> PreviewFor
         renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
         deletes=sorted(map("/".join, pruned_names)) or UNSET,
         notes=notes_on_removal(db, pruned_names, commit.now_ms) or UNSET,
-        definition_notes=report.notes(None, report.context.row_after, commit.now_ms) or UNSET,
+        definition_notes=report.notes(None, report.context.row_after, commit) or UNSET,
     )
 
 

@@ -15,6 +15,8 @@ from fencepost.runner.checkpoint.apply.deployment.plan import POSSIBLE_DUPLICATE
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables.legacy.surplus import periods_to_skip
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.outstanding.stopped_work import MAX_NOTES
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding, Level
@@ -115,13 +117,17 @@ class Report:
         sentences = (describe(each, offer) for each in self._at_level(Level.WARNING))
         return list(dict.fromkeys(sentences))  # two slices may report the same calendar
 
-    def notes(self, offer: Offer | None, row_of: Callable[[ScheduleSpec], Schedule | None], now_ms: int) -> list[str]:
+    def notes(
+        self, offer: Offer | None, row_of: Callable[[ScheduleSpec], Schedule | None], commit: Commit
+    ) -> list[str]:
         """Return the notes. `row_of` gives a definition's row after the apply, as predicted or as stored."""
         findings = self._current(self._at_level(Level.NOTE))
         notes = [describe(each, offer) for each in findings[:MAX_NOTES]]
         for spec in self.retimed[: MAX_NOTES - len(notes)]:
             with suppress(BadExpression):  # this voter lacks the zone of its former times
-                notes += [describe_next_runs(row, now_ms)] if (row := row_of(spec)) else []
+                if (row := row_of(spec)) is not None:
+                    served = periods_to_skip(commit.tables, commit.head, [row])
+                    notes.append(describe_next_runs(row, commit.now_ms, served))
         omitted = max(len(findings) + len(self.retimed) - MAX_NOTES, 0)
         if omitted:
             notes.append(f"further notes omitted: {omitted:,}")

@@ -1,6 +1,6 @@
 """Describes a change of times that is waiting for its cutover."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.due_times import without_skips
 from fencepost.runner.planning.shift.moves import Placed, upcoming
-from fencepost.runner.schedule_spec import at_times
+from fencepost.runner.schedule_spec import ServedPeriod, at_times
 
 
 def is_former_time(row: Schedule, at_ms: int) -> bool:
@@ -64,14 +64,18 @@ def explain_cutover(root: Schedule, span_ms: tuple[int, int], now_ms: int, *, is
     ]
 
 
-def describe_next_runs(row: Schedule, now_ms: int) -> str:
+def describe_next_runs(row: Schedule, now_ms: int, served: Sequence[ServedPeriod]) -> str:
     """Return the note of an apply that has changed a schedule's times.
+
+    Args:
+        served: the periods whose former times will be skipped, as an earlier release has decided.
 
     Raises:
         BadExpression: see `occurrences`.
     """
     name = row.spec.qualified_name
-    runs = list(islice(without_skips(upcoming(row, now_ms)), 2))
+    coming = without_skips(upcoming(row, now_ms))
+    runs = list(islice((each for each in coming if not _is_done(row, each.at_ms, served)), 2))
     if not runs or row.reached_max_runs:
         return f"{name}: it has no further run"
     note = f"{name}: {'next' if row.enabled else 'once it is enabled, it next'} runs at "
@@ -81,6 +85,12 @@ def describe_next_runs(row: Schedule, now_ms: int) -> str:
     if row.splice is not None and row.splice.cutover_ms > now_ms:
         return f"{note}; its new times begin after {format_timestamp(row.splice.cutover_ms)}, so that no period gains a run"
     return note
+
+
+def _is_done(row: Schedule, at_ms: int, served: Sequence[ServedPeriod]) -> bool:
+    """Return whether a coming occurrence was run by a wrong clock, or is one too many in a served period."""
+    is_surplus = is_former_time(row, at_ms) and any(each.covers(at_ms) for each in served)
+    return is_surplus or row.early_until_ms(at_ms) is not None
 
 
 def _describe_run(row: Schedule, run: Placed) -> str:

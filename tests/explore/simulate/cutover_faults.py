@@ -19,7 +19,7 @@ def always_wait(patch):
 
 def print_later_runs(patch):
     describe = report.describe_next_runs
-    patch.setattr(report, "describe_next_runs", lambda row, now_ms: describe(row, now_ms + 86_400_000))
+    patch.setattr(report, "describe_next_runs", lambda row, at_ms, *rest: describe(row, at_ms + 86_400_000, *rest))
 
 
 def name_no_period(patch):

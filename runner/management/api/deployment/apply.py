@@ -162,9 +162,7 @@ def _advise(report: Report | None, commit: Commit, result: Mapping[str, Any]) ->
         "warnings": warnings + describe_cautions(cautions, offer_now),
         "cautions": to_builtins(cautions),
         "notes": notes_on_removal(commit.tables, deleted, commit.head.now_ms),
-        "definition_notes": []
-        if report is None
-        else report.notes(offer_now, partial(_stored_row, commit), commit.head.now_ms),
+        "definition_notes": [] if report is None else report.notes(offer_now, partial(_stored_row, commit), commit),
     }
     return {name: value for name, value in fields.items() if value}
 

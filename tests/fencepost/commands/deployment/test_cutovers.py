@@ -220,5 +220,6 @@ def test_a_rewind_keeps_only_a_cutover_from_before_the_wrong_clock(site, edited,
 
 def test_a_repeat_that_release_0_12_has_marked_is_still_skipped_after_a_further_edit(site):
     site.move_as_0_12(daily(7))
-    site.deploy(file=[daily(9)])
+    printed = site.deploy(file=[daily(9)])
+    assert [hour for hour in (7, 9, 33, 57) if f"at {at(hour)}" in printed] == [33, 57]
     assert finish(site) == ([6, 33, 57], [])
