@@ -25,12 +25,13 @@ def result_of(plan):
 
 def test_fixed_seeds():
     counts = Counter()
-    for seed in (12, 22, 35):  # daily, weekly and monthly
+    for seed in (12, 22, 35, 17):  # daily, weekly, monthly, and after 0.12.0
         result = result_of(draw_dates(seed))
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts
     assert counts.keys() >= {
         "former times that were printed",
+        "inherited outstanding items",
         "printed runs that launched",
         "refused edits",
         "restores",

@@ -76,8 +76,8 @@ class Due:
         return period_of(self.per, day) == period_of(self.per, self.local.date())
 
     def shares_week_with(self, launch):
-        """Under `per = "week"`, a manual run replaces a monthly occurrence of its week, even in another month."""
-        is_weekly = self.per == "month" and launch.is_manual and launch.per == "week"
+        """Under `per = "week"`, any run replaces a monthly occurrence of its week, even in another month."""
+        is_weekly = self.per == "month" and launch.per == "week"
         return is_weekly and period_of("week", launch.day) == period_of("week", self.local.date())
 
 
@@ -129,7 +129,7 @@ class Bank:
         self._work_since_s = 0  # since when the names, arguments and `once` have been the same
         self._known_until = {}  # by account, the time up to which its dues are known
         self._last_terms = {}  # by account, also if it is deleted
-        self._deleted_at = {}
+        self._deleted_at, self._returned_at = {}, {}
         self._per_by_name = {}
         self._paused = {}  # by account, since when it or one of its upstreams is paused
         self._paused_upstreams = {}  # by account that is not paused itself, the stopped one that it follows
@@ -251,6 +251,8 @@ class Bank:
             self._work_since_s = self._now().timestamp()
         for account, name in names.items():
             absence = self._now() - self._deleted_at.pop(account, self._now())
+            if absence or name not in self._per_by_name:
+                self._returned_at[account] = self._now()
             if (old := self._last_terms.get(account)) is not None and absence <= TOMBSTONE:
                 is_new = absence and name not in self._per_by_name
                 if not is_new and absence.days < max(PERIOD_DAYS[each.timetable.unit] for each in (old, terms)):
@@ -293,6 +295,8 @@ class Bank:
         resumes = period_of(new.unit, next(new.timetable.after(self._now())).date())
         earlier = takewhile(lambda each: period_of(new.unit, each.date()) < resumes, old.timetable.after(self._now()))
         times = [each for each in earlier if self._has_time_in(new.timetable, new.unit, each.date())]
+        if not passed:  # no edit has made a difference yet
+            times = [each for each in times if self._has_time_in(self._history[0][1].timetable, new.unit, each.date())]
         is_excused = self._may_have_ended(old) or self._may_have_ended(new)
         return _dues_of(account, old.timetable, new.unit, times, is_displaced=True, is_excused=is_excused)
 
@@ -421,6 +425,10 @@ class Bank:
             last = max((each for each in self._dues if each.account == account), key=lambda each: each.local)
             if not self._is_paid(last):
                 self._report(f"payments do not resume after the last action: {last}")
+
+    def is_before_return(self, item):
+        """Return whether an item's account has since been revived, or got a new name."""
+        return item.last < self._returned_at[item.account]
 
     def check_omitted(self, items):
         """Check the items that an edit made outstanding. Only a `start` may do that."""

@@ -50,9 +50,16 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
             await self._calm_down()
             rows = await self.cluster.list_runs(outstanding="true")
             self.oracle.check(list(map(_item_of, rows)))
-            self.oracle.check_omitted(_item_of(row) for row in rows if row["reason"] in _CAUSED_BY_EDITS)
+            edited = (row for row in rows if row["reason"] in _CAUSED_BY_EDITS and not self._predates_dependant(row))
+            self.oracle.check_omitted(map(_item_of, edited))
         for task in self._tasks:
             task.cancel()
+
+    def _predates_dependant(self, row):
+        """A dependant that takes the place of a deleted one does not follow the runs for earlier times."""
+        item = _item_of(row)
+        is_dependant = item.account != next(iter(self._releases[-1].names))
+        return is_dependant and row["reason"] == "earlier_definition" and self.oracle.is_before_return(item)
 
     async def _calm_down(self):
         """End every fault, and wait until each omitted time has passed and a period has been undisturbed."""

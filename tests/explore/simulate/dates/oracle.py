@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from tests.explore.simulate.careless.timetable import period_of
-from tests.explore.simulate.dates.times import periods_between
+from tests.explore.simulate.dates.times import PERIOD_DAYS, periods_between
 from tests.explore.simulate.next_runs import NextRuns
 
 PAYMENT = "payment"
@@ -34,6 +34,7 @@ class Oracle:
         self._launches = []
         self._repeats, self._gaps = Counter(), set()  # the periods that `--immediately` printed
         self._stretches = set()  # of time that a `start` left out, or that a restore lost
+        self._repaired_until = now()  # no cutover precedes the end of a period that 0.12.0 repaired
 
     def launches(self):
         return self._launches
@@ -49,6 +50,16 @@ class Oracle:
     def periods_of(self, first, last):
         """Return the periods in which any accepted file has a time from one moment to another."""
         return {self._period_of(local) for times in self.files for local in times.between(first, last)}
+
+    def inherited(self, files, launches, pages):
+        """Record what happened under 0.12.0. The periods that it left out may still page."""
+        self.files += files
+        latest = max([self._now(), *(last for _, last in pages)])
+        self._repaired_until = latest + timedelta(days=PERIOD_DAYS[files[0].unit] + 2)
+        for name, local in launches:
+            self.launched(name, local)
+        for first, last in pages:
+            self.disturbed(first, last)
 
     def launched(self, name, local):
         if name.startswith(PAYMENT):
@@ -77,7 +88,8 @@ class Oracle:
             self._report(f"an apply did not print two runs: {runs}")
         for at in (each for each in runs if not new.between(each, each)):
             self.counts["former times that were printed"] += 1
-            if self._has_periods and all(new.time_in(period) > self._now() for period in self.periods_of(at, at)):
+            passed = max(self._now(), self._repaired_until)
+            if self._has_periods and all(new.time_in(period) > passed for period in self.periods_of(at, at)):
                 self._report(f"a former time stays, although the new time of its period is still to come: {at}")
 
     def forced(self, repeats, gaps):

@@ -2,6 +2,7 @@
 
 from random import Random
 
+from tests.explore.simulate.dates.openings import openings
 from tests.explore.simulate.dates.times import PERIOD_DAYS
 from tests.explore.simulate.plan import Action, Plan
 
@@ -21,10 +22,13 @@ SHAPE_ODDS = {
     "follows_advice": 0.5,
 }
 VERSION_WITHOUT_CUTOVERS = 12
+INHERITS_EVERY = 4  # seeds
 
 
 def draw_dates(seed):
     random = Random(f"{seed} dates")
+    if seed % INHERITS_EVERY == 1:
+        return _draw_after_opening(random, seed)
     unit = list(DAYS)[seed % len(DAYS)]
     shape = {key: random.random() < odds for key, odds in SHAPE_ODDS.items()}
     shape["has_origin"] &= unit != "month" and not shape["is_listed"]
@@ -33,16 +37,31 @@ def draw_dates(seed):
     # The plans begin on 21 September, so this reaches both of the autumn's clock changes.
     day = random.uniform(0, 45)
     steps = [(day, "define", unit, times, shape)]
-    day += PERIOD_DAYS[unit]
+    steps += _draw_steps(random, unit, day + PERIOD_DAYS[unit], upgrades_after, (0, 0.2, 0.5, 1, 2))
+    return date_plan(steps, seed, None if upgrades_after is None else VERSION_WITHOUT_CUTOVERS)
+
+
+def _draw_after_opening(random, seed):
+    """Continue from a log of 0.12.0, in steps so short that most meet its repairs."""
+    number = random.randrange(len(openings()))
+    opening, upgrades_after = openings()[number], random.choice((None, None, 0, 1))
+    day = opening.ended_s / DAY_S
+    steps = [(day, "inherit", number, random.random() < SHAPE_ODDS["follows_advice"])]
+    steps += [(day, "upgrade")] * (upgrades_after is None)
+    steps += _draw_steps(random, opening.unit, day, upgrades_after, (0, 0.1, 0.2, 0.5))
+    return date_plan(steps, seed, VERSION_WITHOUT_CUTOVERS)
+
+
+def _draw_steps(random, unit, day, upgrades_after, longest_gaps):
+    """Yield the steps that follow a day. Their gaps are in periods."""
     for number in range(EDITS):
-        day += random.uniform(0, random.choice((0, 0.2, 0.5, 1, 2)) * PERIOD_DAYS[unit])
+        day += random.uniform(0, random.choice(longest_gaps) * PERIOD_DAYS[unit])
         kind, *args = _draw_step(random, unit)
-        steps.append((day, kind, *args))
+        yield (day, kind, *args)
         if kind == "lose_history":
             day += args[0] / 24
         if number == upgrades_after:
-            steps.append((day, "upgrade"))
-    return date_plan(steps, seed, None if upgrades_after is None else VERSION_WITHOUT_CUTOVERS)
+            yield (day, "upgrade")
 
 
 def _draw_step(random, unit):

@@ -8,12 +8,14 @@ from typing import NamedTuple
 
 from tests.explore.simulate import announcements
 from tests.explore.simulate.careless.timetable import period_of
+from tests.explore.simulate.dates.openings import openings
 from tests.explore.simulate.dates.oracle import PAYMENT, Oracle
 from tests.explore.simulate.dates.plans import DAY_S
 from tests.explore.simulate.dates.times import PERIOD_DAYS, Times
 from tests.explore.simulate.jobs.deployment import Deployment
 from tests.explore.simulate.operations.cluster import TIMING, Worker
 from tests.explore.simulate.operations.scenario import NAMESPACE
+from tests.support.fake_node import FakeLog
 from tests.support.item_commands import unmarked_command_of
 
 LOAD = "load"
@@ -74,7 +76,7 @@ class DateScenario(Deployment):
         self._working = asyncio.create_task(DatedWorker(self.cluster, self.oracle, self.note).run())
 
     async def _act(self, kind, *args):
-        if self._file is not None or kind == "define":  # a shrunk plan may lack its first step
+        if self._file is not None or kind in {"define", "inherit"}:  # a shrunk plan may lack its first step
             await super()._act(kind, *args)
 
     async def _finish(self):
@@ -184,6 +186,24 @@ class DateScenario(Deployment):
         listed_from = following if shape.get("is_listed") else None
         file = File(Times(unit, **times, has_origin=shape["has_origin"], listed_from=listed_from))
         self._accepted(file, await self._require("apply", self._body(file)), is_immediate=False)
+
+    async def do_inherit(self, number, follows_advice):
+        """Take over the log of an opening, whose last command is the latest edit."""
+        opening = openings()[number]
+        await self._wait(opening.ended_s - self.cluster.clock.mono_s())
+        self._shape = opening.shape | {"follows_advice": follows_advice}
+        files = [Times(opening.unit, **each, has_origin=self._shape["has_origin"]) for each in opening.files]
+        self._file, self._previous_times = File(files[-1], start=opening.start), files[-2]
+        self._applied_at = self._now()
+        self.oracle.inherited(files, opening.launches, opening.pages)
+        self.oracle.counts[f"inherited {opening.repair}s"] += 1
+        self._working.cancel()
+        self.cluster.stop()
+        self.cluster.log = FakeLog()
+        for command in opening.commands:
+            self.cluster.log.append(command)
+        await self.cluster.start()
+        self._start_worker()
 
     async def do_edit(self, edit):
         await self._settle_outstanding()

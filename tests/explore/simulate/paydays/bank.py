@@ -4,6 +4,7 @@ from collections import Counter
 from copy import copy
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
+from functools import lru_cache
 from typing import NamedTuple
 
 from tests.explore.simulate.careless.timetable import period_of
@@ -51,6 +52,14 @@ class Debt(NamedTuple):
     since: datetime
     may_start: bool = False
     must_start: bool = False
+
+
+@lru_cache
+def _last_due(terms, moment):
+    """Return the last nominal date that a file makes due by a moment."""
+    nearby = dates_from(terms.date_of(moment) - timedelta(MAX_MOVE_DAYS), 2 * MAX_MOVE_DAYS + 1)
+    paydays = (moved(terms, day, terms.time_on(day)) for day in filter(terms.is_nominal, nearby))
+    return max((each.day for each in paydays if each.due <= moment), default=date.min)
 
 
 class Bank:
@@ -117,13 +126,8 @@ class Bank:
 
     def _doubted_until(self):
         """Return the last date that a file from the backup onwards makes due before a restore. It may have been paid."""
-        days = [self._superseded_until]
-        for restored_at, position in self._restores:
-            for terms in self._history[position:]:
-                nearby = dates_from(terms.date_of(restored_at) - timedelta(MAX_MOVE_DAYS), 2 * MAX_MOVE_DAYS + 1)
-                paydays = (moved(terms, day, terms.time_on(day)) for day in filter(terms.is_nominal, nearby))
-                days += (each.day for each in paydays if each.due <= restored_at)
-        return max(days)
+        days = (_last_due(terms, at) for at, position in self._restores for terms in self._history[position:])
+        return max([self._superseded_until, *days])
 
     def _excuse_covered(self, end, is_final=lambda _: True):
         covered = self._forecast.take(lambda each: self._forecast.is_covered(each, end) and is_final(each))
@@ -193,7 +197,12 @@ class Bank:
         listed = [each for each in listed if each < now + 3 * MAX_MOVE_DAYS * DAY]
         nearby = dates_from(terms.date_of(now) - MAX_MOVE_DAYS * DAY, 2 * MAX_MOVE_DAYS + 1)
         own = [moved(terms, day, terms.time_on(day)) for day in nearby if terms.is_nominal(day)]
-        planned = [moved(terms, each.date(), each) for each in forecast.times if each.date() in nearby]
+        planned = [
+            moved(rules, each.date(), each)
+            for each in forecast.times
+            if each.date() in nearby
+            for rules in (forecast.terms, terms)
+        ]
         passed = [
             each.day for each in (*own, *planned, *forecast.coming.values()) if min(each.nominal, each.due) <= now
         ]

@@ -1,6 +1,6 @@
 """The bank's calendar: the nominal dates of a payroll, and the days to which they move. It imports no product code."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime, time, timedelta
 from itertools import islice
 from zoneinfo import ZoneInfo
@@ -28,7 +28,7 @@ class Terms:
     hour: int
     zone: str
     holidays: frozenset = frozenset()
-    shift: list | None = None
+    shift: list | None = field(default=None, hash=False)
 
     @property
     def per(self):
