@@ -22,7 +22,8 @@ from fencepost.runner.management.deployment.checks import shifted_times
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
-from tests.explore.simulate.cutover_faults import never_wait
+from tests.explore.simulate.cutover_faults import always_wait, never_wait
+from tests.explore.simulate.dates.plans import date_plan
 from tests.explore.simulate.operations import cluster
 from tests.explore.simulate.pairs.plans import pair_plan
 from tests.explore.simulate.plan import Action, Plan
@@ -198,6 +199,27 @@ CASES = {
         ),
         never_wait,
         "is not paid",
+    ),
+    "day that was backfilled from before the creation": (
+        daily(
+            (-8, "backfill", "payment", 12, False),
+            (-7, "edit", {"hour": 23}),
+            (25, "edit", {"hour": 5}),
+            (31, "edit", {"hour": 17}),
+            traits=["is_plain"],
+        ),
+        never_wait,
+        "paid by two runs",
+    ),
+    "first day that only a replaced edit had": (
+        daily((-8, "edit", {"hour": 23}), (-7, "edit", {"hour": 16}), (12, "edit", {"hour": 5})),
+        never_wait,
+        "is not paid",
+    ),
+    "former time in a period that 0.12.0 repaired": (
+        date_plan([(21, "inherit", 52, False), (22, "upgrade"), (31, "edit", {"hour": 1})], version=12),
+        always_wait,
+        "a former time stays",
     ),
     "week of an interval, which has no periods": (
         saved_plan("new_time_precedes_a_restore_and_its_dependant"),

@@ -189,9 +189,8 @@ class Bank:
             period = period_of(per, launch.day)
             is_announced = any(period_of(per, day) == period for day in self._repeats)
             for other in earlier:
-                if period_of(per, other.day) == period and not (
-                    is_announced or self._are_an_interval_apart(other, launch)
-                ):
+                may_repeat = is_announced or self._are_an_interval_apart(other, launch) or self._predates_all(other)
+                if period_of(per, other.day) == period and not may_repeat:
                     runs = f"{other.run_id} for {other.day} and {launch.run_id} for {launch.day}"
                     self._report(f"invariant 35: a period was paid by two runs: the {per} of {launch.account}, {runs}")
             self._check_not_closed(launch, per)
@@ -466,6 +465,12 @@ class Bank:
     def _are_an_interval_apart(self, first, second):
         has_interval = any(not terms.timetable.has_periods for _, terms in self._history)
         return self.is_plain and has_interval and abs(second.day - first.day) >= HALF_A_WEEK - timedelta(days=1)
+
+    def _predates_all(self, launch):
+        """Return whether a backfill ran a time from before the creation, which no cutover counts."""
+        created_at, terms = self._history[0]
+        is_earlier = launch.day <= created_at.astimezone(ZoneInfo(terms.timetable.zone)).date()
+        return self.is_plain and is_earlier and not self._has_time_in(terms.timetable, terms.unit, launch.day)
 
     def _follows_manual_payment(self, due):
         """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""
