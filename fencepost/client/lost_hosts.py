@@ -104,9 +104,7 @@ def preview_host(host: str, rows: Iterable[UnknownForm], status: StatusForm | No
     elif names:
         warnings.append(
             f"A host named {host} is up: {', '.join(names)} {'is' if len(names) == 1 else 'are'} in contact from it."
-            " That is expected after a worker restart, but jobs can outlive the worker process that started them."
-            f" Before you attest, check on {host} that no process of these jobs is still running,"
-            " or that it has been rebooted or replaced since they started."
+            " Jobs can outlive a restarted worker, so first check there that none of these is still running."
         )
     return HostPreview(covered[:MAX_ATTESTED], warnings)
 

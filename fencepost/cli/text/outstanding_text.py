@@ -5,11 +5,13 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, ShellCommand, Verbatim
 from fencepost.client.manual_reruns import combined_reruns
+from fencepost.client.records import describe_reason
 from fencepost.models.outstanding.outstanding_work import OutstandingForm, UnfinishedForm
 from fencepost.models.queries import RunOrRange
 from fencepost.models.status.cluster import StatusForm
 
 MAX_IN_STATUS: Final = 5
+_WITHOUT_RESULT: Final = {"Unknown": "may still be running", "Quiesced": "stopped without a result"}
 _NOT_NEEDED: Final = "To resolve work that no longer has to run, write --not-needed in place of --done."
 
 
@@ -56,9 +58,10 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
 
 
 def headline(form: OutstandingForm) -> str:
-    reason = f" ({form.reason})" if form.reason else ""
+    reason = f" ({describe_reason(form.reason)})" if form.reason else ""
+    outcome = _WITHOUT_RESULT.get(form.state, f"{form.state}{reason}")
     due = form.at if form.until is None else f"{form.at} to {form.until}, {form.count:,} times"
-    return f"{form.name}, due {due}: {form.state}{reason}."
+    return f"{form.name}, due {due}: {outcome}."
 
 
 def arguments(form: OutstandingForm) -> Iterator[Part]:

@@ -151,8 +151,9 @@ def _attempts_section(details: ShowForm) -> Iterator[Part]:
         yield _attempts_table(details.attempts)
     output_label = "Result" if details.endpoint else "Last output"
     for attempt in details.attempts:
-        if attempt.reports:
-            yield from ("", f"Evidence for attempt {attempt.n}:", *_report_lines(attempt.reports))
+        has_exited = bool(details.process_exited) and attempt is details.attempts[-1]
+        if lines := list(_report_lines(attempt.reports, has_exited=has_exited)):
+            yield from ("", f"Evidence for attempt {attempt.n}:", *lines)
         yield from _quoted_block(f"{output_label} of attempt {attempt.n}", attempt.tail)
     for check in cause_checks(details.attempts):
         yield from ("", cell(check.instruction), ShellCommand(f"  {check.command}"))
@@ -187,11 +188,11 @@ def _attempt_state(attempt: AttemptInFull) -> str:
     return style(", ".join(labels))
 
 
-def _report_lines(reports: Sequence[Fact]) -> Iterator[str]:
-    """Yield a line for each report. An attestation supersedes the reports of a loss that precede it."""
+def _report_lines(reports: Sequence[Fact], *, has_exited: bool) -> Iterator[str]:
+    """Yield a line for each report. A known exit or an attestation supersedes the earlier reports of a loss."""
     attested = max((index for index, each in enumerate(reports) if each.code == "attested"), default=0)
     for index, report in enumerate(reports):
-        if report.code != "lost" or index >= attested:
+        if report.code != "lost" or (index >= attested and not has_exited):
             text = ": ".join(filter(None, (report.text, report.message)))
             # Backticks would present a job's text as a suggested command.
             yield f"- {report.at} {' '.join(text.split())}".replace("`", "'")

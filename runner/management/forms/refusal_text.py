@@ -149,11 +149,7 @@ _ADVICE: Final = {
         "apply with a cluster-wide credential, or remove unused definitions with {}",
         "fencepost delete",
     ),
-    "needs_attestation": Advice(
-        "the job may still be running, and a resolution does not replace an attestation",
-        "wait for its worker or attest that it has stopped, and then resolve it; see {}",
-        "fencepost show",
-    ),
+    "needs_attestation": Advice("the job may still be running", "first run {}", "fencepost recover"),
     "no_delivery": Advice("the run is not a webhook delivery", "run it again with {}", "fencepost rerun"),
     "no_events": Advice(
         "a later notification replaced this one before it had any text", "see {} for open problems", "fencepost status"
@@ -203,9 +199,8 @@ _ADVICE: Final = {
     "out_of_range": Advice("a number or timestamp is out of range"),
     "out_of_scope": Advice("this credential is limited to some targets", "use a credential with a wider scope"),
     "permanent": Advice(
-        "the task raised PermanentError, or a release before 0.5.0 recorded its failure as permanent, or the task is"
-        " not idempotent and failed before cluster version 8",
-        "check their effects first; to rerun such failures too, pass --permanent",
+        "the failure is recorded as permanent, as after a PermanentError",
+        "check the effects first; to rerun such failures too, pass --permanent",
     ),
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
@@ -289,7 +284,7 @@ _ADVICE: Final = {
         "the namespace has reached its quota of retained jobs",
         "raise its [job_quota] in the voters' configuration, or wait for finished jobs to expire",
     ),
-    "uncertain": Advice("the job may still be running", "for evidence and next steps, see {}", "fencepost show"),
+    "uncertain": Advice("the job may still be running", "wait for it, or run {}", "fencepost recover"),
     "unconfirmed_deletions": Advice("the apply would now prune more than was confirmed", "run it again"),
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
     "unknown_pool": Advice("the pool does not exist", "add a [[pool]] or name an existing one"),
@@ -365,6 +360,8 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
         if reason == "terminal" and detail.get("state") == "Quiesced":  # `rerun --restored` could still launch it
             command = format_resolve(str(detail["run_id"]), "not_needed")
             advice = Advice(advice.summary, "if it is unresolved, keep it out of bulk reruns with {}", command)
+        if advice.command == "fencepost show" and "run_id" in detail:
+            advice = advice._replace(command=f"fencepost show {detail['run_id']}")
         subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
     if detail.get("violation") in _VIOLATIONS:

@@ -144,7 +144,7 @@ def test_a_failures_record_and_printed_lines_survive_dictconfig_and_sigkill(app,
     wait_for("the task", (app.folder / "wait").exists)
     worker.kill()
     assert app.log.read_text().count("failed (raised): raised ValueError: declined") == 1
-    assert "charged wait" in app.lines("log")
+    assert re.search(r"(?m)^(\[wait \S+ \w{8}\] )?charged wait$", app.log.read_text())
 
 
 def test_a_worker_exits_once_stuck_tasks_hold_every_slot(app, submit):

@@ -94,7 +94,7 @@ def test_the_preview_leaves_out_a_worker_in_contact_and_warns_that_the_name_is_i
     text = desk.run(f"attest --host web-1 {WORDS}", answer=True)
     assert "Not covered: 1 attempt whose worker is still in contact." in text
     assert "A host named web-1 is up: spare is in contact from it." in text
-    assert "check on web-1 that no process of these jobs is still running" in text
+    assert "Jobs can outlive a restarted worker" in text
     assert ("remaining: 1" in text, desk.quiesced()) == (True, set(ON_WEB_1) - {"sync"})
 
 
