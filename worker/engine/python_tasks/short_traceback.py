@@ -85,7 +85,7 @@ def _describe(fault: BaseException, max_bytes: int) -> str:
     text = f"{name}: {str(fault).strip()}".removesuffix(": ")
     encoded = text.encode(errors="backslashreplace")
     if len(encoded) > max_bytes:
-        encoded = encoded[: max_bytes * 3 // 4] + b" ... " + encoded[-max_bytes // 4 :]
+        encoded = encoded[: max_bytes // 2] + b" ... " + encoded[-max_bytes // 2 :]
     return encoded.decode(errors="ignore")
 
 
