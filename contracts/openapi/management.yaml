@@ -839,7 +839,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier.
+          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
         schema:
           type: string
       - name: until
@@ -2263,7 +2263,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier.
+          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
         schema:
           type: string
       - name: until
@@ -2312,6 +2312,13 @@ paths:
           - Quiesced
           - Skipped
           type: string
+      - name: without_resolved
+        in: query
+        required: false
+        description: Only jobs that nobody has resolved, as the counts of `/v1/tasks` are.
+        schema:
+          type: boolean
+          default: false
       - name: order
         in: query
         required: false
@@ -2553,7 +2560,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier.
+          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
         schema:
           type: string
       - name: until
@@ -3135,7 +3142,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier.
+          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
         schema:
           type: string
       - name: until
@@ -7193,6 +7200,9 @@ components:
           anyOf:
           - $ref: '#/components/schemas/Fact'
           - type: 'null'
+        period:
+          description: for a trigger under `once`, the period that its run takes; absent also if the run was pruned.
+          type: string
     ExplainedForm:
       description: A planned or skipped occurrence, with the reason.
       type: object
@@ -9732,7 +9742,8 @@ components:
           - outstanding
           - possibly_held
         run_id:
-          description: its outstanding run, or else its holder; null if it has neither. The run may have been pruned.
+          description: its outstanding run, its holder, or a run that waits to launch; else null. The run may have
+            been pruned.
           type:
           - string
           - 'null'
@@ -9741,6 +9752,12 @@ components:
           type: boolean
         is_resolved:
           description: present if a person has resolved the whole period.
+          type: boolean
+        run_state:
+          description: 'present if it is `open` and has a run: the state of that run.'
+          type: string
+        is_not_needed:
+          description: present if it is `held` because a person has resolved it, or its run, as not needed.
           type: boolean
     RedeliverBody:
       description: 'Body of POST /v1/redeliver: one run, or an endpoint''s failed and missed deliveries since a

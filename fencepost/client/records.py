@@ -100,6 +100,12 @@ def period_of(run: AnyRun) -> RunPeriodForm | None:
     return None if isinstance(run, RangeForm) else run.period or None
 
 
+def describe_manual(run: AnyRun) -> str:
+    """Return what a list says of a manual run. Only its period tells the triggers of two months apart."""
+    period = period_of(run)
+    return f"triggered for {period.label}" if period else "triggered"
+
+
 def is_answered_by_holder(run: AnyRun) -> bool:
     """Return whether a run is skipped because another has the same work in its period, so that it needs no decision."""
     period = period_of(run)
@@ -201,5 +207,5 @@ def describe_cancellation(*, started: bool | None, reported_result: str | None) 
     if reported_result == "succeeded":
         return "started and reported success; possibly complete"
     if started:
-        return "started and did not succeed" if reported_result else "started; result unknown"
+        return "started and reported a failure" if reported_result else "started; result unknown"
     return "may have started" if started is None else "never started"

@@ -107,12 +107,16 @@ class RecentPeriodForm(PeriodForm, frozen=True, kw_only=True):
         state: `outstanding` if it has outstanding work. Otherwise `done` if the schedule's work succeeded or is resolved
             as done, and `open` if it is free or its holder is unfinished. `held` if its holder ended in another way or
             ran other work, and `possibly_held` if it may have run without a record.
-        run_id: its outstanding run, or else its holder; null if it has neither. The run may have been pruned.
+        run_id: its outstanding run, its holder, or a run that waits to launch; else null. The run may have been pruned.
         can_trigger: present if nothing holds it, and a trigger can name it.
         is_resolved: present if a person has resolved the whole period.
+        run_state: present if it is `open` and has a run: the state of that run.
+        is_not_needed: present if it is `held` because a person has resolved it, or its run, as not needed.
     """
 
     state: PeriodState
     run_id: str | None
     can_trigger: bool | UnsetType = UNSET
     is_resolved: bool | UnsetType = UNSET
+    run_state: str | UnsetType = UNSET
+    is_not_needed: bool | UnsetType = UNSET

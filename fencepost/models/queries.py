@@ -119,7 +119,7 @@ class FilterQuery(Struct, kw_only=True):
         task: Only this task, or `endpoint:NAME` for webhooks.
         prefix: Only one-off jobs whose ID starts with this.
         host: Only work whose latest attempt was on this host.
-        since: Excludes work that was due earlier.
+        since: Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
         until: Excludes work that was due later.
         by_failure: `since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.
         ended_since: Only work that finished at or after this time.
@@ -352,9 +352,11 @@ class JobsQuery(FilterQuery, kw_only=True):
 
     Attributes:
         order: By namespace and ID, or with the latest due time first.
+        without_resolved: Only jobs that nobody has resolved, as the counts of `/v1/tasks` are.
     """
 
     state: JobState | None = None
+    without_resolved: bool = False
     order: JobOrder = "id"
     after: Cursor | None = None
     limit: Limit = DEFAULT_ROWS

@@ -191,6 +191,7 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
         schedule: NAMESPACE/NAME of the run's schedule; null if there is no run or it was pruned.
         run_state: the run's new state; null if unchanged.
         fact: `why` and `evidence` as a code and fields; null if there is nothing beyond `op` and a reason code.
+        period: for a trigger under `once`, the period that its run takes; absent also if the run was pruned.
     """
 
     revision: int
@@ -206,6 +207,7 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
     why: str | None
     evidence: str | None
     fact: Fact | None = None
+    period: str | UnsetType = UNSET
 
 
 class QueuedRun(Struct, frozen=True):

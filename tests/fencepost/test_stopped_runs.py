@@ -50,7 +50,7 @@ def printed(command, reply, folder, capsys):
         ({"result": "succeeded"}, True, "succeeded", "rerun --succeeded", "may be complete"),
         ({"evidence": RELEASED_SUCCESS}, True, "succeeded", "rerun --succeeded", "may be complete"),
         (IN_FLIGHT, True, None, "rerun --succeeded", "work was in flight"),
-        ({"result": "failed"}, True, "failed", "started and did not succeed", "The work did not succeed"),
+        ({"result": "failed"}, True, "failed", "started and reported a failure", "It reported a failure"),
         ({"result": "unknown"}, True, None, "started; result unknown", "Its result is unknown"),
         ({"result": "not_started"}, False, None, "never started", "before its work started"),
         ({"consumed": False}, False, None, "never started", "before its work started"),

@@ -8,6 +8,7 @@ from fencepost.client.formatting import format_duration
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
+    describe_manual,
     describe_reason,
     duration_s,
     first_due,
@@ -64,7 +65,7 @@ def state_notes(row: AnyRun) -> Iterator[str]:
     if isinstance(row, RangeForm) and row.count > 1:
         yield f"{row.count} times, until {row.scheduled_until}"
     if is_manual(row):
-        yield "triggered"
+        yield describe_manual(row)
     if row.outstanding:
         yield "outstanding"
     yield from restore_notes(row)
@@ -108,5 +109,5 @@ def events(rows: Sequence[EventForm]) -> Page:
 
 
 def _explain_event(event: EventForm) -> str:
-    parts = [event.why, *map(str, value_changes(event)), event.evidence]
+    parts = [event.period and f"for {event.period}", event.why, *map(str, value_changes(event)), event.evidence]
     return "; ".join(part for part in parts if part)

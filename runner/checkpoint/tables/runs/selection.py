@@ -39,6 +39,10 @@ MAX_EXAMINED: Final = 2_000
 _LAST: Final = "\x7f"
 """Sorts after every run ID and name, which are printable ASCII without spaces."""
 
+_WITHIN: Final = f"BETWEEN IFNULL(:since_ms, 0) AND IFNULL(:until_ms, {MAX_TIMESTAMP_MS})"
+_IS_DUE_WITHIN: Final = f"IIF({IS_JOB}, watermark_ms {_WITHIN}, scheduled_for_ms {_WITHIN} OR triggered_ms {_WITHIN})"
+"""SQL. The `triggered_ms` of a scheduled run is the time to which `shift` moved it."""
+
 # Conditions on a row of `schedules` and its run, whose columns are NULL for a job that has none.
 _FILTERS: Final[Mapping[str, str]] = {
     "schedule_id": "schedules.schedule_id = :schedule_id",
@@ -49,8 +53,8 @@ _FILTERS: Final[Mapping[str, str]] = {
     "prefix": "schedules.name >= :prefix AND schedules.name < :prefix || char(127)",
     "states": f"IFNULL(runs.state, IIF(job_due_ms IS NULL, 'Cancelled', '{SCHEDULED}'))"
     " IN (SELECT value FROM json_each(:states))",
-    "since_ms": f"IIF({IS_JOB}, watermark_ms, IFNULL(scheduled_for_ms, triggered_ms)) >= :since_ms",
-    "until_ms": f"IIF({IS_JOB}, watermark_ms, IFNULL(scheduled_for_ms, triggered_ms)) <= :until_ms",
+    "since_ms": _IS_DUE_WITHIN,
+    "until_ms": _IS_DUE_WITHIN,
     "ended_since_ms": sql_happened_since("IFNULL(runs.ended_ms, job_cancelled_ms)", ":ended_since_ms"),
     "host": "(SELECT host FROM attempts WHERE attempts.run_id = runs.run_id ORDER BY n DESC LIMIT 1) = :host",
     "worker": "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
@@ -62,6 +66,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     "ended_by": "runs.revision <= :ended_by",
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
     "outstanding": "runs.outstanding_revision IS NOT NULL AND runs.resolution IS NULL",
+    "without_resolved": "runs.resolution IS NULL",
     "awaits_result": f"runs.outstanding_revision IS NULL AND {IS_REQUIRED_OR_DEFAULT}",
     "restored": AWAITS_DECISION,
     "without_notifications": f"NOT {IS_RULE}",
@@ -94,7 +99,7 @@ class Selection:
         without: the IDs of schedules to leave out.
         task: a task's name, or `endpoint:NAME`.
         prefix: the start of a one-off job's ID; empty for all one-off jobs.
-        since_ms: with `until_ms`, bounds the due time.
+        since_ms: with `until_ms`, bounds the due time. A shifted run has two, and either counts.
         by_failure: they bound a run's latest failure instead, if it has one. A job without a run then has no time.
         host: of the latest attempt. An earlier attempt's host says nothing about a run's result.
         worker: of any attempt; a credential's name stands for all its instances.
@@ -125,6 +130,7 @@ class Selection:
     changed_after: int | None = None
     without_notifications: bool | None = None
     outstanding: bool | None = None
+    without_resolved: bool | None = None
     awaits_result: bool | None = None
     restored: bool | None = None
 
@@ -251,7 +257,7 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "",
     has_times = since_ms is not None or until_ms is not None
     is_per_namespace = has_times or selection.needs_run or selection.outstanding or selection.namespaces is not None
     scopes = [values | {"namespace": each} for each in _namespaces(db, selection)] if is_per_namespace else []
-    due = f"namespace = :namespace AND {RESCHEDULED} AND triggered_ms BETWEEN IFNULL(:since_ms, 0) AND IFNULL(:until_ms, {MAX_TIMESTAMP_MS})"
+    due = f"namespace = :namespace AND {RESCHEDULED} AND triggered_ms {_WITHIN}"
     # These ranges are sorted for each page, but keep only the runs that were rescheduled across a time bound.
     rescheduled = [
         IndexRange("runs INDEXED BY runs_rescheduled", f"{due} AND {_UNREAD} AND NOT ({_IDS})", each)

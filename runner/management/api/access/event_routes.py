@@ -28,6 +28,7 @@ from fencepost.runner.management.api.access.value_changes import describe_change
 from fencepost.runner.management.api.parameters import name_parts, parse_before
 from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.periods import listed_period
 from fencepost.runner.management.forms.runs import event_form
 
 _OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state", "resolved", "contradicted"})
@@ -73,7 +74,7 @@ def list_events(
         visible_run(db, principal, run_id)
     if full_name is None and (principal.namespaces is None or run_id is not None):
         rows = queries.events(db, run_id=run_id, limit=limit, before=before, changes=changes)
-        return _event_page(principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows))
+        return _event_page(db, principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows))
     scanned = queries.events(db, run_id=run_id, limit=MAX_ROWS, before=before, changes=changes or full_name is not None)
     schedule_by_run = _schedules_by_run(db, scanned)
     found = [
@@ -86,7 +87,7 @@ def list_events(
     if changes and len(found) > limit:
         page += takewhile(lambda event: event.revision == page[-1].revision, found[limit:])
     last = page[-1] if len(page) >= limit else scanned[-1] if len(scanned) >= MAX_ROWS else None
-    return _event_page(principal, page, last, schedule_by_run)
+    return _event_page(db, principal, page, last, schedule_by_run)
 
 
 def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
@@ -94,10 +95,22 @@ def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mappin
 
 
 def _event_page(
-    principal: Principal, rows: Sequence[Event], last: Event | None, schedule_by_run: Mapping[str, tuple[str, str]]
+    db: sqlite3.Connection,
+    principal: Principal,
+    rows: Sequence[Event],
+    last: Event | None,
+    schedule_by_run: Mapping[str, tuple[str, str]],
 ) -> Page:
     """Build a page of events with a cursor at `last`, omitting evidence that the principal may not read."""
-    forms = (_visible_event(principal, event, schedule_by_run.get(event.run_id or "")) for event in rows)
+    triggered = queries.runs_by_id(db, [event.run_id for event in rows if event.run_id and event.op == "trigger"])
+    runs = {(run.run_id, "trigger"): run for run in triggered}
+
+    def form_of(event: Event) -> EventForm:
+        form = _visible_event(principal, event, schedule_by_run.get(event.run_id or ""))
+        run = runs.get((event.run_id or "", event.op))
+        return replace(form, period=period.label) if run and (period := listed_period(run)) else form
+
+    forms = map(form_of, rows)
     return Page(forms, None if last is None else str(EventCursor.of(last)), CHEAP_ROWS_PER_STEP)
 
 

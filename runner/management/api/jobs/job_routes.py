@@ -179,7 +179,9 @@ def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, 
 @router.get(LIST_JOBS)
 def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     selection = dataclasses.replace(
-        selection_of(query, request.principal), states=None if query.state is None else (query.state,)
+        selection_of(query, request.principal),
+        states=None if query.state is None else (query.state,),
+        without_resolved=query.without_resolved or None,
     )
     is_newest_first = query.order == "newest"
     due = parameters.parse_before(query.after, DueCursor.parse, "after") if is_newest_first else None

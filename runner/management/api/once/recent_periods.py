@@ -15,9 +15,12 @@ from fencepost.runner.checkpoint.apply.once.local_days import day_at, day_of_run
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, known_since_ms
 from fencepost.runner.checkpoint.states.once import Holding, PeriodRecord, stamp_of
+from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
+from fencepost.runner.checkpoint.tables.runs.selection import Selection, page_of_runs
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
@@ -69,7 +72,7 @@ def recent_periods(commit: Commit, schedule: Schedule, once: Once, now_ms: int) 
             is_due = period == periods[0] or any(
                 period.includes(day) for at_ms, day in zip(due_ms, due_days, strict=True) if at_ms > past_ms
             )
-            forms.append(_period_form(schedule, once, period, holding, own_items, is_due=is_due))
+            forms.append(_period_form(commit, schedule, once, period, holding, own_items, is_due=is_due))
     return forms
 
 
@@ -79,14 +82,29 @@ def next_period(commit: Commit, schedule: Schedule, once: Once, now_ms: int) -> 
     if first is None or schedule.reached_max_runs:
         return UNSET
     holding = holders.holding_of(commit, schedule.spec.namespace, once, first)
-    return _period_form(schedule, once, period_dates(once.per, first), holding, (), is_due=True)
+    return _period_form(commit, schedule, once, period_dates(once.per, first), holding, (), is_due=True)
 
 
 def _period_form(
-    schedule: Schedule, once: Once, period: Dates, holding: Holding, items: Sequence[_Outstanding], *, is_due: bool
+    commit: Commit,
+    schedule: Schedule,
+    once: Once,
+    period: Dates,
+    holding: Holding,
+    items: Sequence[_Outstanding],
+    *,
+    is_due: bool,
 ) -> RecentPeriodForm:
     """Describe a period. It `is_due` if it is the current one, or its occurrence is still to come."""
     state, run_id = _state_of(holding, items, holders.work_of_occurrence(schedule.spec, period.first))
+    if state == "open" and run_id is None:
+        run_id = _waiting_run_id(commit, schedule, period)
+    run = queries.run(commit.tables, run_id) if run_id and state in {"open", "held"} else None
+    is_resolved = any(record.is_period_resolution for record in holding.records)
+    # Only a resolution holds a period without a run.
+    is_not_needed = (
+        is_resolved or run_id is None or (run is not None and run.resolution is not None and not is_done(run))
+    )
     return RecentPeriodForm(
         id=once.id,
         per=once.per,
@@ -95,8 +113,17 @@ def _period_form(
         state=state,
         run_id=run_id,
         can_trigger=(is_due and holding.state == "free") or UNSET,
-        is_resolved=any(record.is_period_resolution for record in holding.records) or UNSET,
+        is_resolved=is_resolved or UNSET,
+        run_state=run.state.value if run and state == "open" else UNSET,
+        is_not_needed=(state == "held" and is_not_needed) or UNSET,
     )
+
+
+def _waiting_run_id(commit: Commit, schedule: Schedule, period: Dates) -> str | None:
+    """Return an unfinished run of a period. It holds nothing until it launches."""
+    unfinished = Selection(schedule_id=schedule.schedule_id, states=("Pending", "Active"))
+    runs = queries.runs_by_id(commit.tables, page_of_runs(commit.tables, unfinished, None, PERIODS)[0])
+    return next((run.run_id for run in runs if (stamp := stamp_of(run)) and period.includes(stamp.day)), None)
 
 
 def _last_periods(once: Once, today: date) -> list[Dates]:

@@ -1,11 +1,13 @@
 """Turns a trigger request into an operation, or refuses it for the period of its schedule's `once`."""
 
 import sqlite3
+from contextlib import suppress
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct, json
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.models.params import MAX_VALUES_BYTES
 from fencepost.models.schedules import ManualBody, TriggerPreview
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import NamedOccurrence, Trigger
@@ -24,11 +26,26 @@ from fencepost.runner.management.advice.once.trigger_replacement import preview_
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.access.permissions import live_schedule
 from fencepost.runner.management.api.once.named_period import check_not_too_early, check_not_too_far, read_period
+from fencepost.runner.management.api.parameters import DECODING_ERRORS, bad_request
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
 from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.management.forms.param_text import describe_param_error
+from fencepost.runner.params import ParamError
+
+
+class _ParamsOnly(Struct):
+    params: dict[str, object] = {}
+
+
+def check_lengths(body: bytes) -> None:
+    """Raise a 400 that names a parameter which is too long. The decoder's own error cannot name it."""
+    with suppress(*DECODING_ERRORS):
+        for name, value in json.decode(body, type=_ParamsOnly).params.items():
+            if isinstance(value, str) and len(value) > MAX_VALUES_BYTES:
+                raise bad_request(f"The parameter {describe_param_error(ParamError(name[:64], 'too_large'))}.")
 
 
 def parse(body: ManualBody, principal: Principal) -> DeferredChange:

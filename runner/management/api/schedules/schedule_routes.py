@@ -111,6 +111,7 @@ def post_apply(request: Request) -> ParsedRequest:
 
 @router.post(TRIGGER_SCHEDULE, preview=TriggerPreview)
 def post_trigger(request: Request) -> ParsedRequest:
+    trigger.check_lengths(request.body)
     body = namespaced_body(request, ManualBody)
     if body.dry_run:
         return Read(lambda db, context: trigger.preview(db, body, request.principal, context.commit(db)))
