@@ -178,5 +178,9 @@ def may_be_truncated(stored: str) -> bool:
     return stored.startswith(TRACEBACK) and re.search(_SHORTENED, stored) is not None
 
 
+def without_note(stored: str) -> str:
+    return re.sub(_NOTE, "", stored)
+
+
 def _find_note(stored: str) -> re.Match[str] | None:
     return re.search(rf"\n{_NOTE}\Z" if stored.startswith(TRACEBACK) else rf"\A{_NOTE}\n", stored)

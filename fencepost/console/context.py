@@ -4,10 +4,12 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import Final, Literal
 
 from fencepost.client import api
 from fencepost.client.paging import remaining_call
+from fencepost.client.review import as_sentence
 from fencepost.cluster.http.access import NamespaceScope
 from fencepost.conditions import health
 from fencepost.console.access.sessions import Session
@@ -45,18 +47,31 @@ class Params(dict[str, str]):
         raise MissingParameter(name)
 
 
+async def fetch_schedule_zone(session: Session, params: Mapping[str, str]) -> str | None:
+    """Return the zone of the schedule or run that a request is about, if the user has chosen to see times in it."""
+    if session.zone != "own":
+        return None
+    read = partial(session.account.read, fresh_s=SLOW_REFRESH_S)
+    if run_id := params.get("run_id") or params.get("run") or ("namespace" not in params and params.get("id")):
+        run = (await read(api.run(run_id))).value
+        return run and run.timezone
+    name = f"{params.get('namespace')}/{params['name']}" if "name" in params else params.get("schedule")
+    return next((row.timezone for row in (await read(api.schedules(schedule=name))).rows), None) if name else None
+
+
 @dataclass(frozen=True, slots=True)
 class PageContext:
-    """The user, the untrusted path and query parameters, and the console's current time in UTC."""
+    """The user, the untrusted path and query parameters, the console's time in UTC and `fetch_schedule_zone`."""
 
     session: Session
     params: Mapping[str, str]
     now: datetime
+    schedule_zone: str | None = None
 
     @property
     def times(self) -> Times:
         """The time formatter for this user's zone."""
-        return Times(self.now, self.session.zone, self.session.browser_zone)
+        return Times(self.now, self.session.zone, self.session.browser_zone, self.schedule_zone)
 
     async def read[T](self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Query the API as this user, through the cache; see `Account.read`."""
@@ -89,11 +104,11 @@ class PageContext:
         return await self.session.account.fetch(call, timeout_s)
 
     async def count_unfinished(self, listing: Call[object] | None = None, *, only_jobs: bool = False) -> str:
-        """Return the sentence that follows a list of outstanding work, on the required runs that it leaves out."""
+        """Return the sentence that follows a list of outstanding work, on the required runs that it leaves out, if any."""
         found = await self.read(api.unfinished(listing, only_jobs=only_jobs), fresh_s=SLOW_REFRESH_S)
         if found.value is None or found.error is not None:
             return "Required runs that are unfinished or Unknown are not listed, and could not be counted."
-        return f"{found.value.summary[0].upper()}{found.value.summary[1:]}."
+        return as_sentence(found.value.summary) if found.value.count or found.value.is_capped else ""
 
     async def full_status(self) -> StatusForm | None:
         """Return the status with the owner's worker fields, as `health` needs it; None if it is unavailable."""

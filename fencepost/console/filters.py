@@ -37,6 +37,14 @@ def selection_filter(params: Mapping[str, str]) -> dict[str, str]:
     return query
 
 
+def join_range_times(params: dict[str, str]) -> dict[str, str]:
+    """Append the optional time of day of each end of `range_fields.html` to its date."""
+    for name in ("from", "to"):
+        if time := params.pop(f"{name}_time", ""):
+            params[name] = f"{params.get(name, '')}T{time}"
+    return params
+
+
 def since_presets(now: datetime) -> dict[int, str]:
     """Return the timestamps for the "last N hours" links, by hours, rounded down to the minute."""
     return {hours: f"{now - timedelta(hours=hours):%Y-%m-%dT%H:%M:00Z}" for hours in SINCE_H}

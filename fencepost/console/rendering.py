@@ -15,6 +15,7 @@ from fencepost.client.formatting import plural
 from fencepost.client.records import printed_name
 from fencepost.client.review import STILL_WANTED, TRUNCATED, has_truncated_error
 from fencepost.console.context import MissingParameter, Params
+from fencepost.console.controls import strip_controls
 from fencepost.console.dialogs.run_again import dialog_fields, run_button
 from fencepost.console.panels.causes import run_time
 from fencepost.console.panels.jobs import job_arguments, job_note, job_url, split_job_name, work_name
@@ -26,19 +27,6 @@ from fencepost.runner.ids import is_job
 
 STATIC: Final = files("fencepost.console") / "static"
 
-_CONTROL_CODES: Final = (
-    range(0x20),
-    range(0x7F, 0xA0),
-    (0x61C, 0x200E, 0x200F),
-    range(0x202A, 0x202F),
-    range(0x2066, 0x206A),
-)
-_REPLACEMENTS: Final = {code: "\N{REPLACEMENT CHARACTER}" for codes in _CONTROL_CODES for code in codes} | {
-    ord("\t"): "\t",
-    ord("\n"): "\n",
-    ord("\r"): "",  # it would terminate a line of the event stream
-}
-"""Translation table for control and bidirectional formatting characters."""
 _AGES: Final = re.compile(r"(<time [^>]*data-age[^>]*>)[^<]*")
 
 
@@ -118,14 +106,6 @@ def changed_regions(before: Mapping[str, str], now: Mapping[str, str], always: I
         for name, text in now.items()
         if name in always or _without_ages(before.get(name, "")) != _without_ages(text)
     }
-
-
-def strip_controls(value: object) -> object:
-    """Replace characters that could reorder or hide page content. Applied to every template value.
-
-    Only a plain `str` is changed; `Markup` and other values are returned as they are.
-    """
-    return value.translate(_REPLACEMENTS) if type(value) is str else value
 
 
 @cache

@@ -23,11 +23,12 @@ from fencepost.console.access.invitations import TOKEN_BYTES, activate_token, de
 from fencepost.console.access.sessions import Session
 from fencepost.console.access.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult, is_invitation
 from fencepost.console.api_proxy import ApiProxy, api_disabled
-from fencepost.console.context import BadRequest, PageContext, Params
+from fencepost.console.context import BadRequest, PageContext, Params, fetch_schedule_zone
 from fencepost.console.dialogs.actions import ACTIONS, AnyAction
 from fencepost.console.dialogs.form_keys import FormKey, FormKeys
 from fencepost.console.dialogs.outcome import Outcome, not_sent, perform
 from fencepost.console.dialogs.review import ANSWERS, Submission
+from fencepost.console.filters import join_range_times
 from fencepost.console.frame import build_frame
 from fencepost.console.health import Readiness, serve_healthz
 from fencepost.console.pages import FILES, PAGES
@@ -36,6 +37,7 @@ from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_m
 from fencepost.console.times import Times
 from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.runs import RERUN
+from fencepost.models.uuid7 import uuid7_ms
 
 UPDATE_INTERVAL_S: Final = 1.0
 PROXIED_UPDATES: Final = 60
@@ -175,7 +177,7 @@ class Site:
 
         A later failure aborts the connection, so that a partial file never looks complete.
         """
-        chunks = file.chunks(self._context(request, session))
+        chunks = file.chunks(await self._context(request, session))
         try:
             first = await anext(chunks, b"")
         except Failure as error:
@@ -197,7 +199,7 @@ class Site:
 
     async def _page_data(self, page: Page, request: web.Request, session: Session) -> dict[str, object]:
         """Fetch a page's template data, and the cluster status for the header that all pages share."""
-        ctx = self._context(request, session)
+        ctx = await self._context(request, session)
         data, status = await asyncio.gather(page.load(ctx), ctx.read(api.status()))
         if status.error is None and not build_frame(status, self._now()).live:  # a long search is not an outage
             status = await ctx.read(api.status())
@@ -211,10 +213,12 @@ class Site:
         frame_data["issue_key"] = self.keys.issue
         return {**self._common_data(request), **frame_data, **data, "times": ctx.times}
 
-    def _context(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
+    async def _context(
+        self, request: web.Request, session: Session, form: Mapping[str, str] = frozendict()
+    ) -> PageContext:
         """Build the page context; form fields override path parameters, which override the query."""
-        params = Params({**request.query, **request.match_info, **(form or {})})
-        return PageContext(session, params, self._now())
+        params = Params(join_range_times({**request.query, **request.match_info, **form}))
+        return PageContext(session, params, self._now(), await fetch_schedule_zone(session, params))
 
     def _common_data(self, request: web.Request) -> dict[str, object]:
         """Return the data for every template: the console's root URL, the list of pages and this page's URL."""
@@ -228,7 +232,7 @@ class Site:
 
     async def _serve_dialog(self, action: AnyAction, request: web.Request, session: Session) -> web.StreamResponse:
         """Fetch the data for an action's confirmation dialog, if any, and render it with a new idempotency key."""
-        ctx = self._context(request, session)
+        ctx = await self._context(request, session)
         data: dict[str, object] = {
             "action": action,
             "ctx": ctx,
@@ -245,8 +249,8 @@ class Site:
         The form keeps its idempotency key, unless nothing was done under it and nothing can be.
         """
         form = await _read_form(request)
-        key = self.keys.use(form.pop("key", ""), is_resent=bool(form.pop("resent", "")))
-        credential = form.pop("credential", None)
+        key, credential = self._take_key(form), form.pop("credential", None)
+        ctx = await self._context(request, session, form)
         outcome = await self._perform_action(action, form, key, session, credential)
         needs_new_key = outcome.kind == "not_done" and outcome.fields is None  # the old one could replay the refusal
         data: dict[str, object] = {
@@ -256,8 +260,8 @@ class Site:
             "is_resent": not needs_new_key,
             "outcome": outcome,
             "with_credential": credential is not None,
+            "ctx": ctx,
         }
-        data["ctx"] = self._context(request, session)
         if needs_new_key and not outcome.is_final and request.headers.get("HX-Source") == _DIALOG_FORM:
             refusal = _html_response(self.renderer.render("refusal.html", {**self._common_data(request), **data}))
             refusal.headers["HX-Retarget"] = "#refusal"
@@ -266,9 +270,8 @@ class Site:
 
     async def _submit_answers(self, request: web.Request, session: Session) -> web.StreamResponse:
         """Resolve or rerun each run as answered, and render what took effect and the questions that remain."""
-        form, ctx = await _read_form(request), self._context(request, session)
-        key = self.keys.use(form.pop("key", ""), is_resent=bool(form.pop("resent", "")))
-        credential = form.pop("credential", "")
+        form, ctx = await _read_form(request), await self._context(request, session)
+        key, credential = self._take_key(form), form.pop("credential", "")
         operator = session.account if ctx.may_call("POST", RERUN.path) else self.auth.account(credential)
         questions = await Submission(form, key, session.account, operator).send()
         # The old key would replay a refusal, but only it can settle an unknown outcome.
@@ -283,6 +286,13 @@ class Site:
             "is_submitted": True,
         }
         return _html_response(self.renderer.render("review_form.html", {**self._common_data(request), **data}))
+
+    def _take_key(self, form: dict[str, str]) -> FormKey:
+        """Remove the idempotency key from a form. It becomes a header, so anything but a UUIDv7 is a `BadRequest`."""
+        key = form.pop("key", "")
+        if uuid7_ms(key) is None:
+            raise BadRequest("The form’s key is missing or damaged. Reload the page and submit it again.")
+        return self.keys.use(key, is_resent=bool(form.pop("resent", "")))
 
     async def _perform_action(
         self, action: AnyAction, form: Mapping[str, str], key: FormKey, session: Session, credential: str | None
@@ -445,12 +455,13 @@ def _relative_url(request: web.Request) -> str:
 async def _read_form(request: web.Request) -> dict[str, str]:
     """Return the fields of a form, as text. Raises `BadRequest` if it cannot be read."""
     try:
-        fields = await request.post()
+        fields = {name: value for name, value in (await request.post()).items() if isinstance(value, str)}
+        "".join((*fields, *fields.values())).encode()  # a charset such as UTF-7 can yield surrogates
     except web.HTTPRequestEntityTooLarge:
         raise BadRequest("The form is larger than 1 MiB. Shorten its text, or select fewer runs.", 413) from None
     except ValueError, LookupError:  # the latter for an unknown charset
         raise BadRequest("The form is malformed, or is not UTF-8. Reload the page and submit it again.") from None
-    return {name: value for name, value in fields.items() if isinstance(value, str)}
+    return fields
 
 
 def _html_response(text: str, status: int = 200) -> web.Response:

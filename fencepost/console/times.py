@@ -7,6 +7,7 @@ from typing import Final, Literal
 
 from markupsafe import Markup
 
+from fencepost.console.controls import strip_controls
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.zones import zone
 
@@ -37,11 +38,16 @@ def parse_time(text: str) -> datetime:
 
 @dataclass(frozen=True, slots=True)
 class Times:
-    """The time formatter of one page; `zone` and `browser_zone` are as in `Session`."""
+    """The time formatter of one page; `zone` and `browser_zone` are as in `Session`.
+
+    Attributes:
+        schedule_zone: that of the schedule which the whole page is about, for times that are given without a zone.
+    """
 
     now: datetime
     zone: str
     browser_zone: str
+    schedule_zone: str | None = None
 
     @property
     def zone_text(self) -> str:
@@ -67,7 +73,14 @@ class Times:
         at = datetime.fromtimestamp(at_ms / 1_000, UTC).astimezone(zone(self.zone_name))
         return f"{at:%Y-%m-%dT%H:%M:%S}" if with_seconds else f"{at:%Y-%m-%dT%H:%M}"
 
-    def at(self, timestamp: str | None, schedule_zone: str | None = None, reference: str | None = None) -> Markup | str:
+    def at(
+        self,
+        timestamp: str | None,
+        schedule_zone: str | None = None,
+        reference: str | None = None,
+        *,
+        with_year: bool = False,
+    ) -> Markup | str:
         """Return a `<time>` element in the display zone, with the date unless it is today; a dash for None.
 
         With a `reference` timestamp, omit that date instead and always show seconds.
@@ -83,6 +96,8 @@ class Times:
         date = f"{at.day} {at:%b}"
         if days == 0:
             text = clock
+        elif with_year:
+            text = f"{date} {at.year} {clock}"
         elif days < _WEEK_DAYS:
             text = f"{at:%a} {date} {clock}"
         else:
@@ -93,16 +108,17 @@ class Times:
         return Markup('<time datetime="{}" title="{}">{}</time>').format(timestamp, tooltip, text)
 
     def then(self, first: str, second: str, schedule_zone: str | None = None) -> Markup | str:
-        """Format the second of two times. Without a word, one of today would seem to have the date of the first."""
+        """Format the second of two times. A date or year that it left out would seem to be that of the first."""
         display_zone = self._display_zone(schedule_zone)
         first_day, second_day = (parse_time(each).astimezone(display_zone).date() for each in (first, second))
-        text = self.at(second, schedule_zone)
-        is_ambiguous = first_day != second_day == self.now.astimezone(display_zone).date()
-        return Markup("today {}").format(text) if is_ambiguous else text
+        today = self.now.astimezone(display_zone).date()
+        if first_day != second_day == today:
+            return Markup("today {}").format(self.at(second, schedule_zone))
+        return self.at(second, schedule_zone, with_year=first_day.year != second_day.year)
 
     def clock(self, timestamp: str) -> str:
         """Format a chart's label as `HH:MM` in the display zone."""
-        return f"{parse_time(timestamp).astimezone(self._display_zone(None)):%H:%M}"
+        return f"{parse_time(timestamp).astimezone(zone(self.zone_name)):%H:%M}"
 
     def is_future(self, timestamp: str) -> bool:
         return parse_time(timestamp) > self.now
@@ -120,7 +136,14 @@ class Times:
         `after` is a timestamp that the page shows just before the message; see `then`.
         """
         first = _TIMESTAMP.search(f"{after or ''} {text}")
-        return Markup("").join(self._format_token(each, first[0] if first else "") for each in _TOKENS.split(text))
+        return Markup("").join(
+            self._format_token(each, first[0] if first else "") for each in _TOKENS.split(str(strip_controls(text)))
+        )
+
+    def localize(self, text: str) -> Markup:
+        """Escape text that may be a user's, and change only its timestamps."""
+        parts = re.split(f"({_TIMESTAMP.pattern})", str(strip_controls(text)))
+        return Markup("").join(self.at(each) if n % 2 else each for n, each in enumerate(parts))
 
     def elapsed(self, started_at: str | None, ended_at: str | None) -> str | None:
         """Format the duration between two timestamps; None if either is missing."""
@@ -138,7 +161,7 @@ class Times:
 
     def _display_zone(self, schedule_zone: str | None) -> tzinfo:
         """Return the display zone that the user chose (their own, the schedule's or UTC); UTC if it is invalid."""
-        name = {"mine": self.browser_zone, "own": schedule_zone}.get(self.zone) or "UTC"
+        name = {"mine": self.browser_zone, "own": schedule_zone or self.schedule_zone}.get(self.zone) or "UTC"
         try:
             return zone(name)
         except BadExpression:

@@ -16,7 +16,7 @@ HAS_CHOSEN: Final = "has_chosen"
 """The query parameter of a preview whose errors the person has ticked."""
 GROUPS_PER_PAGE: Final = 20
 _ERROR_PREFIX: Final = "error_"
-_NOT_PREVIEWED: Final = "The preview does not include the choices that you ticked."
+_NOT_PREVIEWED: Final = "The preview did not include the choices that you ticked. Check it, and confirm again."
 
 
 class ErrorChoice(NamedTuple):

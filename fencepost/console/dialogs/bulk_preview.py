@@ -17,6 +17,7 @@ from fencepost.console.context import PageContext
 from fencepost.console.dialogs.bulk import AWAITS_UPSTREAM, NOT_PREVIEWED, dependants_data, selection_of
 from fencepost.console.dialogs.bulk_choices import HAS_CHOSEN, OVERRIDES, Choices, ErrorChoice, Page
 from fencepost.console.dialogs.cautions import cited_parameters, describe_cancellers
+from fencepost.console.dialogs.differences import find_differences
 from fencepost.console.filters import selection_filter
 from fencepost.errors import Failure, Unauthenticated
 from fencepost.models.bulk import NOT_SELECTED, BulkAction, MatchesForm, MatchForm, RefusalForm
@@ -172,8 +173,10 @@ async def _load_page(page: Page, ctx: PageContext) -> dict[str, object]:
     matches = [match for each in page.choices for match in each.group.matches]
     cancelled_ids = [each.run.run_id for each in matches if each.run and each.cancelled]
     examples = await asyncio.gather(*(ctx.fetch(api.run(each.group.runs[0].run_id)) for each in page.choices))
+    headlines = zip((each.group.text for each in page.choices), examples, strict=True)
     return {
         "page": page,
+        "differences": find_differences([(text, each.value) for text, each in headlines if each.value]),
         "count_on_page": sum(each.refusal is None for each in matches),
         "examples": {each.value.run_id: each.value for each in examples if each.value},
         "parameters": await cited_parameters((reason for each in matches for reason in each.reasons or ()), ctx.fetch),

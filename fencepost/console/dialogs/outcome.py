@@ -108,7 +108,7 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, ac
             return not_sent(key, f"The {label} is blank, but the audit log needs it.")
     if isinstance(action, SelectionAction):
         if problem := check_confirmation(fields):
-            return replace(not_sent(key, problem), is_final=True)
+            return not_sent(key, problem)
         return await _perform_batch(action, fields, key, account)
     if action.recheck and (objection := await action.recheck(fields, account.fetch)):
         return not_sent(key, objection)

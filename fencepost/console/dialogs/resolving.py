@@ -47,12 +47,14 @@ def period_body(form: Mapping[str, str]) -> ResolvePeriodBody:
 
 async def load_range(ctx: PageContext) -> Mapping[str, object]:
     """Fetch the preview, once the range and the outcome are chosen."""
+    found = await ctx.read(api.schedules(schedule=ctx.params["schedule"]))
+    data = {"has_periods": any(row.once for row in found.rows)}
     is_chosen = ctx.param("from") and ctx.param("to") and ctx.param("outcome") in get_args(Decision)
     if ctx.param("edit") or not is_chosen:
-        return {"needs_range": True}
+        return {**data, "needs_range": True}
     preview = await ctx.fetch(api.preview_resolution(range_body(ctx.params)))
     count = _count(preview.value.changed) if preview.value else 0
-    return {"needs_range": False, "preview": preview.value, "count": count, "error": preview.error}
+    return {**data, "needs_range": False, "preview": preview.value, "count": count, "error": preview.error}
 
 
 def describe_run(result: Resolved) -> str:

@@ -26,7 +26,10 @@ def run_button(work: OutstandingForm) -> RunButton | None:
     if not (action := work.action):
         return None
     is_own = action.run_id == work.run_id if action.run_id else action.schedule == work.name
-    return RunButton(action.verb, action.verb.capitalize() if is_own else "Run the upstream", dialog_fields(action))
+    if not is_own:
+        return RunButton(action.verb, "Run the upstream", dialog_fields(action) | {"upstream": "true"})
+    label = "Run" if (action.verb, work.state) == ("rerun", "Skipped") else action.verb.capitalize()
+    return RunButton(action.verb, label, dialog_fields(action))
 
 
 def upstreams_first(items: Sequence[OutstandingForm]) -> list[OutstandingForm]:

@@ -23,9 +23,10 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
     """Load the deliveries page's data: up to `MAX_ENDPOINTS` endpoints, totals and a page of filtered deliveries."""
     params = ctx.params
     filters = {name: params[name].strip() for name in FILTERS if params.get(name, "").strip()}
-    endpoints, fetched = await asyncio.gather(
+    endpoints, fetched, *ended = await asyncio.gather(
         ctx.read(api.endpoints(), fresh_s=SLOW_REFRESH_S),
         ctx.search(api.deliveries(before=ctx.param("before"), limit=ROWS).with_query(**filters), fresh_s=FRESH_S),
+        *(ctx.search(api.deliveries(state=each, limit=ROWS), fresh_s=SLOW_REFRESH_S) for each in REDELIVERABLE),
     )
     lines = endpoint_rows(endpoints.rows, ctx.now)
     return {
@@ -36,6 +37,8 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
         "unsteady": sum(each.mark == "unknown" for each in lines),
         "untried": all(each.detail == UNUSED for each in lines if each.name == filters.get("endpoint", each.name)),
         "waiting": sum(each.waiting for each in lines),
+        "undelivered": sum(row.count for each in ended for row in each.rows if not row.resolution),
+        "may_be_more": any(each.next_page for each in ended),
         "fetched": fetched,
         "states": STATES,
         "chosen": filters,

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 from urllib.parse import urlencode
@@ -37,12 +36,10 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
         newest_first = call.with_query(order="newest")
     unfinished = await ctx.count_unfinished(call, only_jobs=True) if "outstanding" in filters else ""
     newest, table, chart = await asyncio.gather(
-        ctx.search(newest_first, "after", fresh_s=FRESH_S),
+        ctx.search(newest_first.with_query(without_resolved=bool(ctx.param("unresolved"))), "after", fresh_s=FRESH_S),
         _load_task_table(ctx, filters),
         _load_task_chart(ctx),
     )
-    if ctx.param("unresolved") and newest.value is not None:  # the API has no such filter
-        newest = replace(newest, value=[job for job in newest.rows if not job.resolution])
     kept = {**filters, "range": ctx.param("range"), "unresolved": ctx.param("unresolved")}
     return {
         **table,

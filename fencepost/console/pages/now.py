@@ -28,7 +28,7 @@ from fencepost.console.panels.tasks import load_tasks
 from fencepost.console.undecided import Undecided, load_undecided
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.outstanding.outstanding_work import OutstandingForm
-from fencepost.models.queries import RunOrRange
+from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 from fencepost.models.status.cluster import StatusForm
 
@@ -203,8 +203,7 @@ async def _load_latest_success(ctx: PageContext, since: str) -> RunOrRange | Non
     call = api.runs(state="Succeeded", since=since, limit=NEWEST_ROWS)
     rows = (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows
     if rows and datetime.fromisoformat(first_due(rows[-1])) > ctx.now:
-        due_by_now = call.with_query(until=_timestamp(ctx.now.replace(second=59)))
-        rows = [*rows, *(await ctx.read(due_by_now, fresh_s=SLOW_REFRESH_S)).rows]
+        rows = [*rows, *(await ctx.read(call.with_query(limit=MAX_ROWS), fresh_s=HISTORY_REFRESH_S)).rows]
     return max(rows, key=_ended_at, default=None)
 
 

@@ -23,9 +23,13 @@ from fencepost.console.filters import (
 from fencepost.console.panels.jobs import search_jobs
 from fencepost.console.panels.output import fetch_failure_lines
 from fencepost.console.panels.run_rows import run_rows
+from fencepost.console.times import parse_time
 from fencepost.models.calls import Read
 from fencepost.models.queries import RunOrRange
+from fencepost.models.runs import RunForm
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.ids import format_timestamp
 
 ROWS: Final = 100
 OUTSTANDING_ROWS: Final = 25
@@ -43,7 +47,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     """
     params, candidates = await resolve_schedule(ctx)
     query = selection_filter(params)
-    opened_at = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
+    opened_at = format_timestamp(parse_utc_ms(params.get("top", "")) or int(ctx.now.timestamp()) * 1_000)
     is_newest = not params.get("before") and not query.keys() & {"until", "outstanding"}
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
     call = api.runs(limit=OUTSTANDING_ROWS if "outstanding" in query else ROWS).with_query(**query)
@@ -53,13 +57,10 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     fetched, later, status = await asyncio.gather(
         _load_rows(ctx, call.with_query(**bounds)), _load_later(ctx, later_call), ctx.full_status()
     )
-    # A run is early if its scheduled time is still to come, as after `shift`.
-    early = [row for row in later.rows if datetime.fromisoformat(first_due(row)) > ctx.now]
-    newer = len(later.rows) - len(early)
-    if early and not newer and later.next_page:
-        fetched = later  # its cursor leads through the other early runs to the rest
-    elif early and fetched.value is not None:
-        fetched = replace(fetched, value=[*early, *fetched.rows])
+    unlisted = [row for row in later.rows if _first_due(row) > parse_time(opened_at)]
+    ahead = [row for row in unlisted if _first_due(row) > ctx.now]  # as after the clock was rewound
+    if ahead and fetched.value is not None:
+        fetched = replace(fetched, value=[*ahead, *fetched.rows])
     filters = {name: params[name] for name in FILTERS if params.get(name)}
     counts_all = not query.keys() - {"state"} and not ctx.session.is_namespace_scoped
     return {
@@ -71,7 +72,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
         "outstanding": [row.outstanding for row in fetched.rows if row.outstanding] if "outstanding" in query else [],
         "unfinished": unfinished,
         "last_lines": await fetch_failure_lines(ctx, fetched.rows, OUTSTANDING_ROWS),
-        "newer": newer,
+        "newer": len(unlisted) - len(ahead),
         "has_more_newer": len(later.rows) == MAX_NEWER,
         "top": opened_at,
         "chosen": filters,
@@ -91,6 +92,12 @@ async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[
         if first.rows or first.next_page is None:
             return first
     return await ctx.search(call, fresh_s=FRESH_S)
+
+
+def _first_due(row: RunOrRange) -> datetime:
+    """Return the earlier of a row's scheduled and shifted times."""
+    shifted_to = isinstance(row, RunForm) and row.shifted_to
+    return min(parse_time(first_due(row)), parse_time(shifted_to or first_due(row)))
 
 
 def _second_after(timestamp: str) -> str:

@@ -62,6 +62,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "next": upcoming,
         "ahead": [] if before else upcoming_rows(explained, None if "next" in ctx.params else SOON),
         "changed": changed,
+        "triggered_by": {each.run_id: each.actor for each in changed.rows if each.op == "trigger"},
         "edits": edits(changed.rows),
         "pairs": list(settings(row, definition)),
         "timeout_s": timeout_s(definition),

@@ -148,6 +148,8 @@ def _verb_of(event: EventForm) -> str:
 
 def _work_of(event: EventForm) -> str | None:
     """Return the schedule that an event of a run concerns, or its job with the ID as it was submitted."""
+    if event.period:
+        return f"{event.schedule} for {event.period}"
     return _with_job_id(event.schedule) if event.schedule else None
 
 

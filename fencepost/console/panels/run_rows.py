@@ -9,6 +9,7 @@ from fencepost.client.records import (
     AnyRun,
     blocking_run,
     describe_cancelled_work,
+    describe_manual,
     duration_s,
     first_due,
     is_answered_by_holder,
@@ -16,6 +17,7 @@ from fencepost.client.records import (
     last_attempt,
     last_due,
     occurrence_count,
+    period_of,
     restore_notes,
     schedule_of,
     unconfirmed_host,
@@ -75,6 +77,7 @@ class RunRow:
         duration_s: duration of the last attempt, if known.
         started_at: start of the running attempt, if confirmed.
         code: the reason code of a skip.
+        held_by: the run that holds the period of a skip.
     """
 
     at: str
@@ -94,6 +97,7 @@ class RunRow:
     resolution: ResolutionForm | None = None
     is_outstanding: bool = False
     shifted_to: str | None = None
+    held_by: str | None = None
 
 
 def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
@@ -214,6 +218,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         resolution=run.resolution or None,
         is_outstanding=bool(run.outstanding),
         shifted_to=None if isinstance(run, RangeForm) else run.shifted_to or None,
+        held_by=((period := period_of(run)) and period.held_by) or None,
     )
 
 
@@ -226,7 +231,7 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
     if isinstance(run, RunForm) and run.state == "Pending" and (problem := health.pool_problem(run.pool, status)):
         yield problem
     if is_manual(run):
-        yield "triggered"
+        yield describe_manual(run)
     if result := describe_failure(run) or describe_cancelled_work(run):
         yield result
     elif run.state == "Quiesced":

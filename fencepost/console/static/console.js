@@ -110,9 +110,6 @@
   document.addEventListener("htmx:config:request", (event) => {
     event.detail.ctx.request.headers["Console-Root"] = document.body.dataset.root; // fragments are inserted into this page
   });
-  document.addEventListener("htmx:sse:error", (event) => {
-    if (event.detail.status === 401) location.reload(); // the session expired
-  });
   let isPageTurned = false; // in a bulk dialog, whose pager is below its list
   document.addEventListener("htmx:before:swap", (event) => {
     // A late response must not reopen a closed dialog, continue a stopped bulk action or replace an outcome.

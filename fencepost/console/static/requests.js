@@ -15,10 +15,11 @@
     return ctx.text !== undefined && ctx.response.headers.has("Console-Reply") && ctx.response.status < 500;
   }
 
-  // The console could not read the request. Status 401 has the sign-in form, which is shown.
-  const isRejection = (ctx) => isReply(ctx) && ctx.response.status >= 400 && ctx.response.status !== 401;
+  // The console could not read the request, or the session has ended.
+  const isRejection = (ctx) => isReply(ctx) && ctx.response.status >= 400;
 
   function describeRejection(ctx) {
+    if (ctx.response.status === 401) return copyOf("signed-out");
     const page = new DOMParser().parseFromString(ctx.text, "text/html");
     const notice = copyOf("not-loaded");
     notice.querySelector("span").textContent = (page.querySelector("h1") ?? page.body).textContent;
@@ -70,6 +71,13 @@
     event.preventDefault();
     event.stopPropagation();
   }, true);
+  // A reload leads to the sign-in page, but would discard a form.
+  document.addEventListener("htmx:sse:error", (event) => {
+    if (event.detail.status !== 401) return;
+    const form = document.querySelector("#question form") ?? document.querySelector("#review form");
+    if (!form) location.reload();
+    else if (!form.querySelector("[data-notice=session]")) showInForm(form, copyOf("signed-out"));
+  });
   document.addEventListener("htmx:config:request", (event) => {
     const { ctx } = event.detail;
     if (!isChange(ctx)) return;

@@ -7,6 +7,8 @@ from urllib.parse import urlencode
 import pytest
 
 from fencepost.console.dialogs import bulk_choices
+from fencepost.error_digest import truncation_note
+from fencepost.worker.engine.python_tasks.short_traceback import short_traceback
 from fencepost.worker.protocol import Accept
 from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields, ticked
 from tests.fencepost.console.dialogs.test_rerun_preview import DIALOG, REFUSED, Mail, confirm, renew, serve, words
@@ -241,3 +243,57 @@ async def test_the_next_page_of_groups_opens_at_its_first_error(monkeypatch):
         await window.wait_for_selector("#choices:has-text('Page 2 of 2') h3:focus")
         first = await window.locator("#choices li").first.bounding_box()
         assert 0 < first["y"] < SIZES[390] / 2
+
+
+def stored_error(message, cause=None):
+    error = RuntimeError(message)
+    error.__cause__ = cause and OSError(cause)
+    return f"{short_traceback(error, None, 'shop', 900)}\n{truncation_note(f'{message}{cause}')}"
+
+
+@pytest.mark.parametrize(
+    ("error", "is_stored"),
+    [
+        (lambda reply: stored_error(f"{'relay ' * 125}{reply} {'advice ' * 19}"), True),
+        (lambda reply: stored_error("the mail was not sent", reply), True),
+        (lambda reply: stored_error(f"{'relay ' * 200}{reply} {'advice ' * 200}"), False),
+    ],
+    ids=["before the end", "cause", "cut"],
+)
+async def test_groups_that_read_alike_show_where_they_differ(error, is_stored):
+    mail, replies = Mail(await site_with()), ("421 could not connect", "250 queued")
+    for n, reply in enumerate(replies):
+        await mail.add_failure(f"mail-{n}", error(reply))
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        shown = [words(each.partition("<details")[0]) for each in rows(await site.get(DIALOG))]
+    for text, reply in zip(shown, replies, strict=True):
+        assert reply in text.partition("Unlike")[2] if is_stored else "part that was cut" in text
+
+
+async def test_a_confirmation_that_overtakes_its_preview_is_refused_within_the_form():
+    mail = await unsent_and_sent(URLS)
+    async with serve(mail.work) as site:
+        await site.sign_in()
+        dialog = await toggle(site, await site.get(DIALOG), "mailer:8025")
+        form = hidden_fields(dialog) | dict.fromkeys(re.findall(r'name="(error_\w+)"', dialog), "true")
+        headers = {"Sec-Fetch-Site": "same-origin", "HX-Source": "form#confirmation"}
+        async with site.http.post(f"{site.url}act/rerun-all", data=form | {"because": "x"}, headers=headers) as reply:
+            assert reply.headers["HX-Retarget"] == "#refusal"
+    assert mail.work.work() == []
+
+
+@pytest.mark.host
+async def test_an_open_error_stays_with_its_run_when_an_earlier_one_is_settled():
+    mail = Mail(await site_with())
+    for n, error in enumerate(KINDS[:3]):
+        mail.work.clock.now_ms += 1_000
+        await mail.add_failure(f"mail-{n}", error)
+    async with serve(mail.work) as site, browser() as chromium, page(chromium, site.url) as window:
+        await browser_sign_in(window, site.url)
+        await window.goto(f"{site.url}decisions")
+        await window.click("text=Whole error >> nth=1")
+        for n, still_open in enumerate(([KINDS[1]], [])):
+            await mail.work.post("/v1/resolve", {"run_id": mail.runs[f"mail-{n}"], "outcome": "done"})
+            await window.wait_for_selector(f"text=demo/mail-{n}", state="detached")
+            assert await window.locator("details[open] pre").all_inner_texts() == still_open

@@ -2,6 +2,7 @@
 
 import html
 import re
+import sys
 
 import pytest
 
@@ -17,6 +18,8 @@ from tests.fencepost.console.dialogs.test_rerun_preview import (
 )
 from tests.fencepost.console.pages.test_job_pages import browser_sign_in
 from tests.support.browser import browser, page
+from tests.support.required import BANK, schedule, site_with
+from tests.support.undecided import submit
 
 
 async def open_dialog(site, text, action):
@@ -79,3 +82,29 @@ async def test_changing_the_time_zone_does_not_reopen_a_closed_preview():
             await window.click("#zone [value=mine]")
         assert await window.locator("dialog[open], [hx-trigger=load]").count() == 0
         assert window.url == list_url
+
+
+async def test_a_count_of_failures_leads_past_the_newer_ones_that_are_resolved(monkeypatch):
+    monkeypatch.setattr(sys.modules["fencepost.console.pages.jobs"], "ROWS", 2)
+    work = await site_with()
+    for n in range(4):
+        work.clock.now_ms += 1_000
+        run_id = work.fail(await submit(work, f"pay-{n}"))
+        if n > 0:
+            await work.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
+    async with serve(work) as site:
+        await site.sign_in()
+        listed = await site.get("jobs?namespace=demo&task=pay&state=Failed&unresolved=true")
+    assert re.findall(r"</span>(pay-\d)", listed.partition('id="jobs"')[2]) == ["pay-0"]
+
+
+async def test_a_failed_delivery_is_in_the_headline_although_its_endpoint_has_recovered():
+    work = await site_with(schedule(webhook={"endpoint": "bank"}), endpoints=[BANK])
+    failed = work.launch(work.due(1))
+    work.report(failed, succeeded=False, reason="http", http_status=400, permanent=True, ended_ms=work.clock.now_ms)
+    work.succeed(work.due(2))
+    async with serve(work) as site:
+        await site.sign_in()
+        assert "1 delivery failed" in await site.get("deliveries?state=Succeeded")
+        await work.post("/v1/resolve", {"run_id": failed, "outcome": "not_needed"})
+        assert "is healthy" in await site.get("deliveries")

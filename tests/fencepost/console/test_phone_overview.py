@@ -8,10 +8,11 @@ from fencepost.worker.protocol import Interruption, Quiet, TaskTarget
 from tests.fencepost.console.test_headline import words
 from tests.fencepost.console.test_incident_overview import section
 from tests.fencepost.console.test_pages_in_browser import signed_in
-from tests.support import incident
+from tests.support import incident, undecided
 from tests.support.browser import SIZES, accessibility_violations, browser, page
 from tests.support.console import console
 from tests.support.jobs import submit
+from tests.support.required import site_with
 
 
 def six_problems():
@@ -100,3 +101,20 @@ async def test_a_task_without_output_has_one_note_and_no_panels():
         text = await window.inner_text("#main")
     assert "Standard" not in text
     assert text.count("is in that worker's log") == 1
+
+
+@pytest.mark.host
+async def test_a_long_job_id_fits_a_phone():
+    work = await site_with()
+    long_id = "x" * 149
+    work.fail(await undecided.submit(work, f"{long_id}a"))
+    undecided.lose(work, await undecided.submit(work, f"{long_id}b"))
+    await work.post("/v1/cancel", {"run_id": await undecided.submit(work, f"{long_id}c")})
+    work.launch(await undecided.submit(work, f"{long_id}d"))
+    voters = work.voter, work.follower
+    async with console(voters) as site, browser() as chromium, page(chromium, site.url, width=390) as window:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await signed_in(window, site.url)
+        for path in ("", "decisions", "unknown", "runs", "jobs", "changes"):
+            await window.goto(site.url + path)
+            assert await window.evaluate("document.documentElement.scrollWidth <= innerWidth"), path

@@ -1,7 +1,8 @@
-"""A bulk rerun through the console survives the death of the owner. The jobs' own effects show that each ran once."""
+"""A dialog survives the death of the owner, and its work runs once."""
 
 import asyncio
 import re
+import ssl
 from collections import Counter
 
 import aiohttp
@@ -12,8 +13,10 @@ from fencepost.models.bulk import MAX_BATCH
 from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields
 from tests.fencepost.console.dialogs.test_rerun_preview import renew, words
 from tests.processes.console.test_console import served
+from tests.support.certificates import ClusterCA
 from tests.support.console import Console
 from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.side_effects import command_schedule
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
@@ -61,3 +64,23 @@ async def test_a_bulk_rerun_runs_each_job_once_and_counts_it_although_the_owner_
         cluster.start("worker", options=["--tasks", "shop"])
         wait_for("the reruns", lambda: cluster.json("status")["runs"].get("Succeeded") == JOBS, within_s=200)
     assert Counter(map(int, effects.read_text().split())) == dict.fromkeys(range(JOBS), 1)
+
+
+async def test_a_dialog_over_tls_is_confirmed_after_its_owner_has_died_and_acts_once(tmp_path):
+    with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, tls=True)) as cluster:
+        cluster.apply(command_schedule("payout", "true", every="365d"))
+        authority = ClusterCA()
+        (cluster.dir / "console.pem").write_bytes(authority.issue_pem("console", "console"))
+        with (cluster.dir / "console.toml").open("a") as config:
+            config.write('tls = { certificate = "console.pem", key = "console.pem" }\n')
+        connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=authority.ca.decode()))
+        async with aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
+            site = Console(served(cluster), None, None, http)
+            await site.post("sign-in", token=(cluster.dir / "credentials" / "operator.token").read_text().strip())
+            assert (site.url[:6], [each["secure"] for each in http.cookie_jar]) == ("https:", [True])
+            form = hidden_fields(await site.get("act/trigger?schedule=test/payout")) | {"because": "early"}
+            cluster.kill(cluster.wait_for_owner())
+            await asyncio.to_thread(cluster.wait_for_owner)
+            for _ in range(2):
+                assert words(await (await site.post("act/trigger", **form)).text()).startswith("Done.")
+        assert len(cluster.runs("--schedule", "test/payout")) == 1

@@ -150,7 +150,9 @@ async def test_the_console_shows_both_times():
 
     def pairs(page):
         return re.findall(
-            r'datetime="(\S{10})[^"]*"(?:(?!datetime=).)*shifted to (?:today )?<time[^>]* datetime="(\S{10})', page
+            r'datetime="(\S{10})[^"]*"(?:(?!datetime=).)*shifted to (?:today )?<time[^>]* datetime="(\S{10})',
+            page,
+            re.DOTALL,
         )
 
     assert pairs(run_page) == [("2026-01-25", "2026-01-23")]
@@ -169,7 +171,7 @@ async def test_the_console_lists_a_run_that_started_before_its_scheduled_time(pa
     assert "1 newer" not in page
 
 
-async def test_the_console_lists_more_early_runs_than_fit_on_a_page():
+async def test_the_console_lists_each_of_many_early_runs_once():
     names = [f"branch{n}" for n in range(MAX_NEWER)]
     payrolls = [PAYROLL | {"name": name, "shift": PREVIOUS} for name in names]
     report = JOB | {"name": "report", "cron": "50 11 23 * *"}
@@ -178,14 +180,13 @@ async def test_the_console_lists_more_early_runs_than_fit_on_a_page():
     incident.set_peers(desk.owner.node, incident.PEERS)
     async with console((desk.owner, desk.follower)) as site:
         await site.sign_in()
-        first = await site.get("runs")
-        second = await site.get(unescape(re.search(r'href="./([^"]+)" rel="next"', first)[1]))
+        page = await site.get("runs")
         assert "No matches" in await site.get(f"runs?since={MONDAY}")
         overview = await site.get()
         assert re.search(r"The latest success was <time[^>]*>10 min ago", overview)
         bar = await site.get(unescape(re.search(r'href="./(runs[^"]*since=2026-01-23T09%3A00[^"]*)"', overview)[1]))
         assert desk.record("01-25", "branch7").run_id in bar
-    listed = re.findall(r'href="./schedules/demo/(\w+)"', first + second)
+    listed = re.findall(r'href="./schedules/demo/(\w+)"', page)
     assert (sorted(listed[:-1]), listed[-1]) == (sorted([*names, "tick"]), "report")
 
 

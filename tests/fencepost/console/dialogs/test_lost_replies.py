@@ -121,3 +121,27 @@ async def test_the_questions_keep_their_answers_after_a_proxy_error_and_show_an_
         await window.wait_for_selector("#review >> text=The resolution is removed.")
         assert not re.search("Resolved as done|settled", await window.inner_text("#review"))
     assert queries.run(stopped.owner.db, paid).resolution is None
+
+
+@pytest.mark.host
+async def test_the_answers_outlast_the_session(stopped):
+    paid = stopped.runs["paid"]
+    async with (
+        serve(stopped) as site,
+        browser() as chromium,
+        page(chromium, site.url, expected_errors=("status of 401",)) as window,
+    ):
+        await browser_sign_in(window, site.url)
+        await window.goto(f"{site.url}review")
+        await window.check(f"[name='answer.{paid}'][value=done]")
+        await window.fill("input[name=because]", "bank statement")
+        (cookie,) = await window.context.cookies()
+        site.site.auth.sessions.delete(cookie["value"])  # as a restart does
+        await window.wait_for_selector("#review [data-notice=session]")
+        async with window.expect_response("**/review"):
+            await window.click("text=Submit answers")
+        async with window.expect_popup() as popup:
+            await window.click("#review [data-notice=session] a")
+        await browser_sign_in(await popup.value, site.url)
+        await window.click("text=Submit answers")
+        await window.wait_for_selector("#review >> text=Resolved as done.")

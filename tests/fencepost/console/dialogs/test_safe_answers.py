@@ -327,4 +327,4 @@ async def test_a_range_dialog_keeps_a_date_without_a_time(action):
     async with console((work.voter, work.follower)) as browser:
         await browser.sign_in()
         form = await browser.get(f"act/{action}?schedule=demo/payout&from=2026-01-01&to=2026-01-02&in=UTC&edit=1")
-    assert re.findall(r'<input type="text" name="(?:from|to)" value="(.*?)"', form) == ["2026-01-01", "2026-01-02"]
+    assert re.findall(r'<input type="date" name="(?:from|to)" value="(.*?)"', form) == ["2026-01-01", "2026-01-02"]
