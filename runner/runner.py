@@ -226,6 +226,7 @@ class Runner:
             complete=owned.has_met_workers(self._timing),
             polls_due_in_s=max(0.0, self._timing.contact_s - owned.served.served_s),
             is_reported=owned.workers.reported_settings.at(owned.served.served_s),
+            pool_of=owned.workers.reported_settings.pools_at(owned.served.served_s),
         )
 
     def stranded(self, db: sqlite3.Connection) -> Mapping[GroupKey, StrandedGroup]:

@@ -21,6 +21,7 @@ from fencepost.worker.task_policy import (
     policy_of,
     set_policy,
     unresolved_names,
+    with_placement,
 )
 from fencepost.worker.task_registrations import module_frame, record_registration
 
@@ -282,6 +283,8 @@ def task[F: Callable[..., object]](
     required: bool | None = None,
     required_within: Duration | None = None,
     idempotent: bool | None = None,
+    pool: str | None = None,
+    on_unknown: Literal["hold", "prove", "release"] | None = None,
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
@@ -301,6 +304,8 @@ def task[F: Callable[..., object]](
         idempotent: whether a repeat is harmless. If True, an attempt that was cut off or lost is retried once it has
             stopped. By default, only the task's own failures are retried. If False, only an attempt that asks for it
             is retried, and no job or schedule can override that.
+        pool: the pool of its jobs and schedules, unless they name another one than `default`. An operator defines it.
+        on_unknown: the default of that setting of a job or schedule.
 
     Raises:
         ValueError: an argument is invalid, or another function has the name.
@@ -314,6 +319,7 @@ def task[F: Callable[..., object]](
     policy = build_policy(
         name, retry, retry_on, timeout, required=required, required_within=required_within, idempotent=idempotent
     )
+    policy = with_placement(policy, name, pool, on_unknown)
 
     def register(function: F) -> F:
         """Register and return the function; reject a generator or a name used elsewhere."""

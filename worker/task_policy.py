@@ -1,13 +1,14 @@
-"""The retry policy, timeout, and `required` and `idempotent` settings that a task declares.
+"""The settings that a task declares, such as its retry policy, timeout and pool.
 
 They are copied into each job and schedule by the process that defines it, so the cluster stores and shows the policy
 that applies. The worker evaluates `retry_on`, unless the call replaces it with class names.
 """
 
 import math
+import re
 import sys
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from inspect import getattr_static
 from types import LazyImportType
@@ -21,6 +22,8 @@ NOT_IDEMPOTENT: Final = "not_idempotent"
 DROPPED_DECORATOR: Final = (
     "workers would call it without the decorator above @fencepost.task; put @fencepost.task first"
 )
+_POOL_NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
+_ON_UNKNOWN: Final = ("hold", "prove", "release")
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 
@@ -68,13 +71,14 @@ class TaskPolicy:
     required: bool | None = None
     idempotent: bool | None = None
     required_within: str | None = None
+    pool: str | None = None
+    on_unknown: str | None = None
 
     @property
     def defaults(self) -> tuple[str, ...]:
         """The names of the defaults that it has for jobs and schedules."""
-        names = tuple(
-            name for name in ("retry", "timeout", "required", "required_within", "idempotent") if getattr(self, name)
-        )
+        settings = ("retry", "timeout", "required", "required_within", "idempotent", "on_unknown")
+        names = tuple(name for name in settings if getattr(self, name))
         negated = {NOT_REQUIRED: self.required, NOT_IDEMPOTENT: self.idempotent}
         return (*names, *(name for name, value in negated.items() if value is False))
 
@@ -118,6 +122,15 @@ def build_policy(
     return TaskPolicy(table, exceptions, timeout_text, required, idempotent, within_text)
 
 
+def with_placement(policy: TaskPolicy, task: str, pool: str | None, on_unknown: str | None) -> TaskPolicy:
+    """Return a policy with `@task`'s `pool` and `on_unknown`, or raise ValueError."""
+    if pool is not None and not (isinstance(pool, str) and _POOL_NAME.fullmatch(pool)):
+        raise ValueError(f'task {task}: pool is {pool!r}; use the name of a pool, such as "mail"')
+    if on_unknown is not None and on_unknown not in _ON_UNKNOWN:
+        raise ValueError(f"task {task}: on_unknown is {on_unknown!r}; use {', '.join(_ON_UNKNOWN)} or None")
+    return replace(policy, pool=pool, on_unknown=on_unknown)
+
+
 def set_policy(task: str, policy: TaskPolicy) -> None:
     """Register a task's policy, replacing any earlier one."""
     _policies[task] = policy
@@ -137,7 +150,8 @@ def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated 
     call = definition.get("call") if isinstance(definition, Mapping) else None
     if not isinstance(call, Mapping):
         return definition
-    policy, merged = policy_of(call.get("task")), {**definition}
+    policy = policy_of(call.get("task"))
+    merged = {**definition, **_placement(policy, definition)}
     if policy.timeout is not None and call.get("timeout") is None and call.get("timeout_ms") is None:
         merged["call"] = {key: each for key, each in call.items() if key != "timeout_ms"} | {"timeout": policy.timeout}
     if policy.retry and isinstance(own := definition.get("retry") or {}, Mapping):
@@ -157,6 +171,16 @@ def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated 
         if policy.idempotent is not None:
             merged["idempotent"] = policy.idempotent
     return merged
+
+
+def _placement(policy: TaskPolicy, definition: Mapping[str, object]) -> dict[str, str]:
+    """Return the task's `pool` and `on_unknown`, as far as they apply. Naming the default pool is naming none."""
+    settings = {}
+    if policy.pool is not None and definition.get("pool") in (None, "default"):
+        settings["pool"] = policy.pool
+    if policy.on_unknown is not None and definition.get("on_unknown") is None:
+        settings["on_unknown"] = policy.on_unknown
+    return settings
 
 
 def exception_names(retry_on: object) -> list[str]:

@@ -236,8 +236,8 @@ class Loop:
             owned.served.record_turn(self._clock.mono_s(), could_commit=could_commit)
             self._in_turn = False
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
-        has_more = len(self._queue) > 0 or not owned.fire_times.complete or owned.set_aside.is_behind
-        return could_commit and (again or has_more)
+        is_behind = not owned.fire_times.complete or owned.set_aside.is_behind or owned.router.is_behind
+        return could_commit and (again or is_behind or len(self._queue) > 0)
 
     def _dequeue(self, limit: int, status: Status) -> list[QueuedOp]:
         """Take up to `limit` queued operations. While disk space is low, reject and omit those that would add data."""

@@ -38,6 +38,7 @@ from fencepost.runner.owner.pacing import Turnover
 from fencepost.runner.owner.quarantine import Quarantine, plan_key
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.row_waiters import RowWaiters
+from fencepost.runner.owner.run_router import RunRouter
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.owner.trusted_time import MAX_TRUSTED_OUTAGE_MS, TimeEstimate, with_step_accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
@@ -137,6 +138,7 @@ class OwnedEpoch:
     delivery_cursor: EndpointKey | None = None
     notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
     set_aside: SetAside = field(default_factory=SetAside)
+    router: RunRouter = field(default_factory=RunRouter)
     scopes: KnownScopes = field(default_factory=KnownScopes)
     overtakers: Overtakers = field(default_factory=dict)
     stranded: StrandedWatch = field(default_factory=StrandedWatch)
@@ -220,6 +222,7 @@ class OwnedEpoch:
         """Drop what turns remember of the rows that an operation has changed, and wake the reads held for them."""
         self.waiters.wake(result.changed)
         self.set_aside.record_changes(result.changed)
+        self.router.record_changes(result.changed)
         if type(op) is SubmitJob and result.kind == "done":
             self.scopes.invalidate(unless_known=WorkScope(op.spec.pool, kind_of(op.spec.target), op.spec.namespace))
         elif type(op) in _MAY_CHANGE_SCOPES:

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, FollowEdit, LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, FollowEdit, LoseOp, RouteRun
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue, PinZone, Prune, RequireByTask
 from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 
@@ -21,7 +21,7 @@ def quarantine_key(op: Op) -> QuarantineKey:
             return (kind, op.schedule_id)
         case ClaimOp() | FenceOp() | LoseOp():
             return (kind, op.run_id, str(op.attempt))
-        case CloseOp() | FollowEdit():
+        case CloseOp() | FollowEdit() | RouteRun():
             return (kind, op.run_id)
         case _:
             return (kind,)

@@ -124,7 +124,8 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         scopes=owned.scopes,
         contact_of=owned.workers.get,
         permits=tuple(each.op.binding.run_id for each in entries if type(each.op) is AdmitOp) if reported else (),
-        is_reported=reported.at(served_s),
+        reported=reported,
+        router=owned.router,
         clocks_ms=owned.time_estimate.median_ms if owned.time_estimate and owned.time_estimate.behind else None,
     )
 
@@ -516,7 +517,8 @@ def _claim_ready(
 ) -> list[ClaimOp]:
     """Return claims for existing, just planned and submitted runs; record them and the namespaces left waiting in `batch`.
 
-    Quarantined claims are left out. The limit is the budget that planning left, but at least half of it.
+    Quarantined claims are left out, as are runs that must first move to their task's pool.
+    The limit is the budget that planning left, but at least half of it.
     """
     if not (planned or view.claimable or view.jobs.claimable or view.submitted):
         return []
@@ -524,10 +526,11 @@ def _claim_ready(
     created = predict_new_runs(planned, rows, view.head.cluster_id, context.now_ms) if view.capacities else []
     created += view.jobs.claimable if starts_jobs else ()
     submitted = view.submitted if starts_jobs else ()
+    pool_of = owned.workers.reported_settings.pools_at(served_s)
     offered = [
         one
         for one in (*view.claimable, *created, *submitted)
-        if not owned.quarantine.contains(claim_key(one), served_s)
+        if not owned.quarantine.contains(claim_key(one), served_s) and not pool_of(one.needs, one.pool, one.namespace)
     ]
     if not offered:
         return []

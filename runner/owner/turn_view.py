@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
-from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp, RouteRun
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
@@ -40,6 +40,7 @@ from fencepost.runner.owner.local_times import with_offset
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
+from fencepost.runner.owner.run_router import RunRouter
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.owner.task_settings import newly_required, runs_under
 from fencepost.runner.planning.late_starts import for_planning
@@ -56,7 +57,7 @@ from fencepost.runner.workers.claim_filters import ClaimFilter, delivery_filter,
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.finishing import finishing_attempts, pools_without
 from fencepost.runner.workers.fleet import Fleet
-from fencepost.runner.workers.reported_settings import REQUIRED, IsReported
+from fencepost.runner.workers.reported_settings import REQUIRED, IsReported, PoolOf, ReportedSettings
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, representative_attempts, slot_demand
 from fencepost.runner.workers.target_support import Reservations, TargetSupport
 from fencepost.runner.workers.task_versions import TaskVersions
@@ -107,9 +108,9 @@ class TurnQuery(Struct, frozen=True):
         submitted: queued submissions of jobs that can be claimed in the same command.
         clocks_ms: the median clock, if it is behind `now_ms`. Runs that are due later are not claimed.
         survey: set if its next slice is due, which the read then counts.
-        set_aside: the work that cannot start, which the read updates. Likewise `scopes` and `waits`.
+        set_aside: the work that cannot start, which the read updates. Likewise `scopes`, `waits` and `router`.
         contact_of: returns a worker's latest poll.
-        permits: the runs of queued permit requests, unless no worker has reported a setting for `is_reported`.
+        permits: the runs of queued permit requests, unless no worker has reported a setting.
     """
 
     now_ms: int
@@ -146,7 +147,16 @@ class TurnQuery(Struct, frozen=True):
     waits: WaitSweep = field(default_factory=WaitSweep)
     contact_of: Callable[[str], Contact | None] = lambda _: None
     permits: tuple[str, ...] = ()
-    is_reported: IsReported = lambda *_: False
+    reported: ReportedSettings = field(default_factory=ReportedSettings)
+    router: RunRouter = field(default_factory=RunRouter)
+
+    @property
+    def is_reported(self) -> IsReported:
+        return self.reported.at(self.served_s)
+
+    @property
+    def pool_of(self) -> PoolOf:
+        return self.reported.pools_at(self.served_s)
 
 
 class DueJobs(Struct, frozen=True):
@@ -179,7 +189,7 @@ class TurnView(Struct, frozen=True):
         submitted: the runs that this turn's submissions will create.
         expired_claims: after a takeover, the claims that an outage has made too late.
         has_replaced: an occurrence that a manual run has replaced may need its skip.
-        following: frees the stranded runs that the survey found, and makes schedules required as their tasks are.
+        following: frees the stranded runs that the survey found, and applies the settings that workers report.
         not_idempotent: the runs among `TurnQuery.permits` whose task some worker has reported as `idempotent=False`.
         deadlines_ms: by run ID, the new start deadlines from `owner.excused_waits`.
         planning_rows: by ID, those of `schedules` and `edited` that `for_planning` replaces.
@@ -211,7 +221,7 @@ class TurnView(Struct, frozen=True):
     paced: tuple[str, ...] = ()
     submitted: Sequence[Claimable] = ()
     expired_claims: Sequence[Attempt] = ()
-    following: Sequence[FollowEdit | RequireByTask] = ()
+    following: Sequence[FollowEdit | RequireByTask | RouteRun] = ()
     not_idempotent: frozenset[str] = frozenset()
     deadlines_ms: dict[str, int] = field(default_factory=dict)
     passing: frozenset[str] = frozenset()
@@ -228,7 +238,7 @@ class TurnView(Struct, frozen=True):
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
     """Read a turn's schedules, open attempts, capacity, claimable runs, deadlines and due jobs, at one revision."""
-    head = queries.head(db)
+    head, moves = queries.head(db), _route_runs(db, query, memory)
     by_worker = memory.open_attempts(db)
     notifying = bool(query.available_workers) and has_pending_notifications(db)
     workers = _sample_workers(db, query, by_worker, with_reserve=False)
@@ -283,7 +293,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         rejections=history().rejections(query.refusals) if query.refusals else {},
         paced=tuple(query.paced),
         submitted=submitted,
-        following=following,
+        following=[*following, *moves],
         not_idempotent=frozenset(run.run_id for run in runs_under(NOT_IDEMPOTENT, permitted, query.is_reported)),
         deadlines_ms=_excuse_waits(db, query, memory, head),
         expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
@@ -319,8 +329,19 @@ def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit | Requi
     """Survey the next slice of the waiting work if that is due, and return the operations that free stranded runs."""
     if query.survey is None:
         return []
-    fleet = Fleet(query.connected, queries.drained_workers(db), is_reported=query.is_reported)
+    fleet = Fleet(query.connected, queries.drained_workers(db), is_reported=query.is_reported, pool_of=query.pool_of)
     return query.survey.advance(db, fleet, query.now_ms, query.served_s, query.cluster_version)
+
+
+def _route_runs(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> list[RouteRun]:
+    """Return the next moves of runs to the pools of their tasks, and update the pools that `pool_of` takes as defined."""
+    reported = query.reported
+    if not reported.pool_reports:
+        return []
+    reported.defined_pools = frozenset(memory.pools(db))
+    if not Feature.TASK_POOLS.is_in(query.cluster_version):
+        return []
+    return query.router.advance(db, query.pool_of, (reported.pool_reports, reported.defined_pools), query.served_s)
 
 
 def _require_before_launch(
@@ -373,7 +394,7 @@ def _versions(db: sqlite3.Connection, query: TurnQuery) -> TaskVersions:
 def _support(
     db: sqlite3.Connection, query: TurnQuery, workers: CapacitySample, history: AttemptHistory
 ) -> TargetSupport:
-    return TargetSupport(db, workers, history, _versions(db, query), query.clocks_ms)
+    return TargetSupport(db, workers, history, _versions(db, query), query.clocks_ms, query.pool_of)
 
 
 def _find_work(

@@ -4,16 +4,17 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, structs
 
 from fencepost.models.definitions import RetryBody, ScheduleBody
 from fencepost.models.jobs import JobBody
 from fencepost.models.status.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
 from fencepost.models.wording import printable
+from fencepost.runner.checkpoint.limits import DEFAULT_POOL
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.contact import Contact
-from fencepost.runner.workers.reported_settings import REQUIRED, IsReported
+from fencepost.runner.workers.reported_settings import REQUIRED, IsReported, PoolOf
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
 from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
@@ -36,13 +37,14 @@ class Fleet:
         complete: bool = True,
         polls_due_in_s: float = 0.0,
         is_reported: IsReported = lambda *_: False,
+        pool_of: PoolOf = lambda *_: None,
     ) -> None:
         """Unless `complete`, some workers may not have polled yet, and only rejected arguments are reported.
 
         `polls_due_in_s` is how much longer a new owner waits before it takes a silent worker for lost.
-        `is_reported` also knows the settings of workers that have left.
+        `is_reported` and `pool_of` also know the settings of workers that have left.
         """
-        self.is_reported = is_reported
+        self.is_reported, self._pool_of = is_reported, pool_of
         self.complete = complete
         self.polls_due_in_s = polls_due_in_s
         self._connected, self._distinct, self._drained = connected, distinct_among(connected), drained
@@ -52,6 +54,11 @@ class Fleet:
 
     def diagnose(self, target: Target | None, pool: str, namespace: str) -> TargetProblem | None:
         """Return why some or all workers cannot run a target, or None. Without a target, check only the pool."""
+        if isinstance(target, TaskTarget) and (declared := self._pool_of(target.task, pool, namespace)) is not None:
+            if not declared.is_defined:
+                message = f"task {target.task} declares the pool {declared.name}, which does not exist: add a [[pool]]"
+                return TargetProblem("pool", declared.name, message)
+            pool = declared.name
         used = frozenset[str]() if target is None else extensions_of(target)
         key: tuple[Hashable, ...] = (pool, namespace, used, *(() if target is None else self._requirements(target)))
         if key not in self._problems:
@@ -65,6 +72,8 @@ class Fleet:
         self, workers: Collection[Contact], target: Target | None, used: frozenset[str], pool: str, namespace: str
     ) -> TargetProblem | None:
         serving = [each for each in workers if each.serves_scope(pool, namespace)]
+        if pool == DEFAULT_POOL and (unnamed := _diagnose_unnamed_pool(target, namespace, workers, serving)):
+            return unnamed
         # An application's embedded workers come and go with it, so the task is the better clue while none is up.
         names_task = isinstance(target, TaskTarget) and (serving or not workers)
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
@@ -95,6 +104,11 @@ class Fleet:
         forms = self.task_forms(task, pool, namespace)
         return {each.name for form in forms for each in form.parameters if each.text_bytes is True} if forms else None
 
+    def in_task_pool(self, spec: ScheduleSpec) -> ScheduleSpec:
+        """Return a job in the pool that workers have reported for its task, unless it names one itself."""
+        declared = self._pool_of(required_capability(spec.target), spec.pool, spec.namespace)
+        return spec if declared is None else structs.replace(spec, pool=declared.name)
+
     def requires(self, spec: ScheduleSpec) -> bool:
         """Return whether a worker has reported that the task of a job or schedule declares `required=True`."""
         if not isinstance(spec.target, TaskTarget):
@@ -105,10 +119,11 @@ class Fleet:
     def describe_missed_defaults(self, call: TaskTarget, body: JobBody | ScheduleBody) -> str | None:
         """Return a warning if a job or schedule lacks a default of its task: its author had not imported the task.
 
-        `required=True` and `idempotent=False` apply anyway (`reported_settings`).
+        `required=True`, `idempotent=False` and `pool` apply anyway (`reported_settings`).
         """
         retry, pool, namespace = body.retry, body.pool, body.namespace
-        unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
+        given = {"retry": retry.attempts, "timeout": call.timeout_ms, "on_unknown": body.on_unknown}
+        unset = [name for name, value in given.items() if value is None]
         unset += [name for name in ("required", "idempotent") if getattr(body, name) is UNSET]
         if body.required_within_s is not UNSET and "required" in unset:
             unset.remove("required")  # the limit implies it
@@ -205,6 +220,21 @@ class Fleet:
                 message = f"no available worker can run a pipeline with pipefail: {fix}"
             return TargetProblem("version", kind, message)
         return problem
+
+
+def _diagnose_unnamed_pool(
+    target: Target | None, namespace: str, workers: Collection[Contact], serving: Sequence[Contact]
+) -> TargetProblem | None:
+    """Report a task with a pool whose workers cannot route work from the default pool, because none serves that."""
+    if not isinstance(target, TaskTarget) or any(target.task in each.tasks for each in serving):
+        return None
+    for each in workers:
+        if (form := each.tasks.get(target.task)) and form.pool and each.serves_scope(form.pool, namespace):
+            fix = f"name the pool {printable(form.pool)} in the job or schedule, or import the task there"
+            return TargetProblem(
+                "task", target.task, f"no worker of the default pool has the task {target.task}: {fix}"
+            )
+    return None
 
 
 def _explain_missing_task(problem: TargetProblem, serving: Sequence[Contact]) -> TargetProblem:

@@ -16,6 +16,7 @@ from fencepost.runner.workers.assignment import WorkerCapacity, can_run
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.capacity_sample import CapacitySample
 from fencepost.runner.workers.contact import Contact
+from fencepost.runner.workers.reported_settings import PoolOf
 from fencepost.runner.workers.sharing import PoolSlots, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.worker.protocol.kinds import Kind, user_of
@@ -69,9 +70,10 @@ class TargetSupport:
         history: AttemptHistory,
         versions: TaskVersions,
         clocks_ms: int | None = None,
+        pool_of: PoolOf = lambda *_: None,
     ) -> None:
         """`clocks_ms` is the median clock while it is behind cluster time."""
-        self._clocks_ms = clocks_ms
+        self._clocks_ms, self.pool_of = clocks_ms, pool_of
         self._db, self.history, self._versions = db, history, versions
         self.workers = workers
         supported = supported_extensions()
@@ -151,6 +153,8 @@ class FreeWorkers:
         support = self._support
         if (due_ms := support.early_until_ms(run)) is not None:
             return Obstacle(due_ms, by_clocks=True)
+        if support.pool_of(run.needs, run.pool, run.namespace):
+            return Obstacle()  # until it has moved to its task's pool
         run = support.with_target(run)
         if not self._accepts(run):
             causes.needs.add(run.needs or "")

@@ -100,9 +100,11 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
         defaults: the settings that it declares, such as `retry` or `required_within`, for calls that lack them. A false
             `required` or `idempotent` is listed as `not_required` or `not_idempotent`.
         drops_decorator: a decorator above `@task` wraps it, so the worker refuses every call.
+        pool: the pool that it declares, for calls that name none.
     """
 
     name: Name
     parameters: Annotated[tuple[Parameter, ...], Meta(max_length=MAX_PARAMETERS)] = ()
     defaults: Annotated[tuple[Name, ...], Meta(max_length=16)] | UnsetType = UNSET
     drops_decorator: bool | UnsetType = UNSET
+    pool: Name | UnsetType = UNSET

@@ -30,6 +30,7 @@ _TRANSITIONS: Final = frozendict(
         "redeliver": "Redelivered",
         "rerun": "Rerun",
         "follow_edit": "Took the current definition",
+        "route_run": "Moved to another pool",
         "resume": "Contact resumed",
         "partly_done": "Reported as partly done",
         "retry_now": "Wait ended",

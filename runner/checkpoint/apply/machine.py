@@ -49,6 +49,7 @@ from fencepost.runner.checkpoint.apply.runs import (
     reports,
     run_limit,
 )
+from fencepost.runner.checkpoint.apply.runs.route_run import route_run
 from fencepost.runner.checkpoint.apply.schedules import pause, pin_zone, schedule_changes
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import require_by_task
 from fencepost.runner.checkpoint.apply.webhooks import endpoints, redeliver
@@ -65,6 +66,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     RecordRollback,
     ReportOp,
     ResumeOp,
+    RouteRun,
     SetDeadlines,
 )
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -423,6 +425,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     EndPause: pause.end_pause,
     SkipReplaced: skip_replaced,
     FollowEdit: follow_edit.follow_edit,
+    RouteRun: route_run,
     Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,
     RequireByTask: require_by_task,

@@ -66,6 +66,7 @@ Op = (
     | attempt_ops.CloseOp
     | attempt_ops.SetDeadlines
     | attempt_ops.FollowEdit
+    | attempt_ops.RouteRun
     | attempt_ops.RecordRollback
     | management_ops.ForgetOperations
     | management_ops.Note

@@ -174,6 +174,13 @@ class FollowEdit(Struct, frozen=True, tag="follow_edit"):
     schedule_revision: int
 
 
+class RouteRun(Struct, frozen=True, tag="route_run"):
+    """Move a Pending run from the default pool to the one that its task declares."""
+
+    run_id: str
+    pool: str
+
+
 class RecordRollback(Struct, frozen=True, tag="record_rollback"):
     """Freeze the cluster until a restore, because a worker proved that committed history is lost.
 

@@ -237,6 +237,8 @@ class Feature(Enum):
     """A schedule stores when a person paused it without an end, and a `disable` reports the end that it replaced."""
     REQUIRED_BY_TASK = 13
     """A schedule that does not set `required` is required while workers report that its task declares so."""
+    TASK_POOLS = 13
+    """A Pending run of the default pool moves to the pool that workers report for its task."""
     SHIFTED_TRIGGERS = 13
     """The manual run of a named period stores the time to which `shift` moves its occurrence."""
     LATE_STARTS = 13

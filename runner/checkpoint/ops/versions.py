@@ -6,7 +6,7 @@ from typing import Final
 from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
-from fencepost.runner.checkpoint.ops.attempt_ops import SetDeadlines
+from fencepost.runner.checkpoint.ops.attempt_ops import RouteRun, SetDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, Review, SetEnabled
 from fencepost.runner.schedule_spec import CatchUp, Missed, ScheduleSpec
@@ -17,6 +17,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (SetEnabled, "is_withdrawal"): Feature.OPEN_PAUSES,
     RequireByTask: Feature.REQUIRED_BY_TASK,
     (ScheduleSpec, "required_by_task"): Feature.REQUIRED_BY_TASK,
+    RouteRun: Feature.TASK_POOLS,
     (NamedOccurrence, "moved_ms"): Feature.SHIFTED_TRIGGERS,
     (CatchUp, "is_default"): Feature.LATE_STARTS,
     (Materialise, "last_deadline_ms"): Feature.LATE_STARTS,

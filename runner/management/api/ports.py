@@ -290,7 +290,7 @@ class Voter(Protocol):
         ...
 
     def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
-        """Return a submission with the default of `required` and its namespace's quota."""
+        """Return a submission with its task's pool, the default of `required` and its namespace's quota."""
         ...
 
     def new_id(self) -> str:

@@ -454,11 +454,13 @@ class Management:
         return await self.node.read(lambda db: job_rows.by_name(db, op.spec.namespace, op.spec.name) is not None)
 
     def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
-        """Return a submission with its task's or the default `required`, and its namespace's quota."""
-        if op.spec.required is UNSET and self.owner.fleet().requires(op.spec):
-            op = structs.replace(op, spec=structs.replace(op.spec, required=True))
-        elif op.spec.required is UNSET:
-            op = structs.replace(op, spec=structs.replace(op.spec, required_by_default=True))
+        """Return a submission with its task's pool, its task's or the default `required`, and its namespace's quota."""
+        fleet, spec = self.owner.fleet(), op.spec
+        if spec.required is UNSET and fleet.requires(spec):
+            spec = structs.replace(spec, required=True)
+        elif spec.required is UNSET:
+            spec = structs.replace(spec, required_by_default=True)
+        op = structs.replace(op, spec=fleet.in_task_pool(spec))
         return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op
 
     def new_id(self) -> str:

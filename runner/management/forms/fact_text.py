@@ -76,6 +76,7 @@ _WHY: Final = {
     "schedule:pause_expired": "{namespace}/{name}, pause expired",
     "skipped": "{reason} {namespace}/{name} {scheduled_for}[ to {until}][, {count} in all]",
     "superseded": "cancel_previous: [triggered with key {key}][run {run_id} succeeded][{scheduled_for} fell due]",
+    "task_pool": "its task declares the pool {name}",
     "withdrawn:has_succeeded": "the work of an earlier attempt reported success",
     "withdrawn:not_idempotent": "the work is not idempotent, and may already have had an effect",
     "withdrawn:still_alive": "an earlier attempt was still running",

@@ -225,7 +225,8 @@ def _inspect_parameter(
 def _build_form(task: str, parameters: tuple[Parameter, ...]) -> TaskForm:
     """Return a task's description for the owner; raise `Unfit` if the owner would reject it."""
     drops_decorator = dropped_decorator_error(task, resolve_celery=False) is not None
-    form = TaskForm(task, parameters, policy_of(task).defaults or msgspec.UNSET, drops_decorator or msgspec.UNSET)
+    policy, unset = policy_of(task), msgspec.UNSET
+    form = TaskForm(task, parameters, policy.defaults or unset, drops_decorator or unset, policy.pool or unset)
     try:
         return msgspec.convert(msgspec.to_builtins(form), TaskForm)  # msgspec checks the limits only when it decodes
     except msgspec.ValidationError as error:

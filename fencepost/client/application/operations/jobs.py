@@ -82,8 +82,8 @@ class JobOperations(BaseOperations):
             run_timeout: how long each attempt may run.
             retry: the retry policy for confirmed failures, such as `{"attempts": 3}`. Its keys override the task's.
             retry_on: retry only after these exceptions.
-            on_unknown: as in a schedule. A job is not retried while it is Unknown.
-            pool: the worker pool; by default `default`.
+            on_unknown: as in a schedule; by default the task's. A job is not retried while it is Unknown.
+            pool: the worker pool; by default the task's, or else `default`.
             retention: how long the finished job is kept and its `id` finds it; by default 7 days. After that, the `id`
                 of a job that launched raises `Conflict` for 400 days, unless this is shorter or the job is idempotent.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's,

@@ -43,6 +43,10 @@ def check_targets(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[F
         problem = context.state.diagnose(target, spec.pool, spec.namespace)
         if problem is None or (problem.cause == "arguments" and has_required_params(spec)):
             continue
+        if problem.cause == "pool" and problem.subject in {each.name for each in context.request.body.pools} - {
+            spec.pool
+        }:
+            continue  # this apply defines the pool of its task
         if problem.refused and _must_fit_workers(context, spec):
             yield Finding(Code.REJECTED_ARGUMENTS, spec.qualified_name, {"text": problem.message})
         else:
