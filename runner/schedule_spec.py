@@ -125,6 +125,7 @@ class Retry(Struct, frozen=True):
         max_ms: maximum delay.
         on_exit_codes: if set, only these exit codes are retried.
         jitter_ms: the most that is added to each delay.
+        postpones: a job did not set `attempts`, so `RetryLater` uses none; see `checkpoint.states.postponements`.
     """
 
     attempts: Annotated[int, Meta(ge=1)] | None = 1
@@ -133,6 +134,7 @@ class Retry(Struct, frozen=True):
     max_ms: Annotated[int, Meta(ge=0)] = 300_000
     on_exit_codes: tuple[int, ...] | None = None
     jitter_ms: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+    postpones: bool | UnsetType = UNSET
 
 
 class CatchUp(Struct, frozen=True):

@@ -103,6 +103,7 @@ class Run:
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
     _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
     _is_last_attempt: bool | None = field(default=None, repr=False, compare=False)
+    _excused_delay_ms: int | None = field(default=None, repr=False, compare=False)
     _idempotent: bool | None = field(default=None, repr=False, compare=False)
     _arguments: Mapping[str, object] = field(default_factory=dict, repr=False, compare=False)
 
@@ -185,8 +186,11 @@ def stop_request(run: Run) -> StopRequest:
     return run._cancelled  # noqa: SLF001 - hidden from task authors
 
 
-def is_last_attempt(run: Run) -> bool | None:
-    """Return whether a failure would use up a run's attempts; None if the owner is too old to report that."""
+def is_last_attempt(run: Run, delay_ms: int) -> bool | None:
+    """Return whether a `RetryLater` would use up a run's attempts; None if the owner is too old to report that."""
+    excused_ms = run._excused_delay_ms  # noqa: SLF001 - hidden from task authors
+    if excused_ms is not None and delay_ms <= excused_ms:
+        return False
     return run._is_last_attempt  # noqa: SLF001 - hidden from task authors
 
 

@@ -33,7 +33,10 @@ Duration: TypeAlias = timedelta | float | str
 
 
 class RetryLater(Exception):
-    """Raise it in a task to fail this attempt and start the next after a chosen delay, if `retry` allows one.
+    """Raise it in a task to fail this attempt and start the next after a chosen delay.
+
+    It uses up one of the `attempts` of a schedule, or of a job that sets them. Any other job may raise it 300 times
+    within 24 hours.
 
     The retry starts the function from the top. Unless the task is idempotent, raise it only where that repeats no effect.
 

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempoten
 from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
 from fencepost.runner.checkpoint.states.once import received_times_ms
+from fencepost.runner.checkpoint.states.postponements import excused_delay_ms
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
@@ -230,11 +231,7 @@ def build_claim(
     # The worker must use the timeout that the owner waits for.
     if endpoint is not None and attempt.timeout_ms is not None:
         endpoint = replace(endpoint, spec=replace(endpoint.spec, timeout_ms=attempt.timeout_ms))
-    is_last: bool | UnsetType = UNSET
-    if isinstance(target, TaskTarget) and attempt.n == 1:
-        is_last = run.attempts_allowed == 1
-    elif isinstance(target, TaskTarget):
-        is_last = not has_attempts_left(history_of(run, memory.attempts(db, run.run_id)), further_failures=1)
+    is_last, excused_ms = _attempts_left(db, memory, run, attempt) if isinstance(target, TaskTarget) else (UNSET, None)
     offset_s, moved_offset_s = fixed_offset_s(run), shifted_offset_s(db, memory, run)
     return Claim(
         binding=binding_of(head, run, attempt),
@@ -249,7 +246,20 @@ def build_claim(
         utc_offset_s=UNSET if offset_s is None else offset_s,
         shifted_to=UNSET if moved_ms == at_ms else ids.format_timestamp(moved_ms),
         shifted_offset_s=UNSET if moved_offset_s is None else moved_offset_s,
+        excused_delay_ms=UNSET if excused_ms is None else excused_ms,
     )
+
+
+def _attempts_left(
+    db: sqlite3.Connection, memory: CheckpointCache, run: Run, attempt: Attempt
+) -> tuple[bool, int | None]:
+    """Return the values of a task's `Claim.is_last_attempt` and `Claim.excused_delay_ms`."""
+    (schedule,) = memory.schedules(db, [run.schedule_id])
+    if attempt.n == 1:
+        return run.attempts_allowed == 1, excused_delay_ms(schedule.spec.retry, attempt, ())
+    history = history_of(run, memory.attempts(db, run.run_id))
+    is_last = not has_attempts_left(history, further_failures=1)
+    return is_last, excused_delay_ms(schedule.spec.retry, attempt, history.current_attempts())
 
 
 def _idempotent_for_claim(db: sqlite3.Connection, memory: CheckpointCache, run: Run) -> bool | UnsetType:

@@ -59,7 +59,7 @@ class Request(TypedDict):
         dropped: the worker's note on the argument fields that the task does not declare.
         has_retry_on: the task or call lists the exceptions to retry, so a failure without one is permanent.
         retry_on: the call's own list.
-        is_last_attempt: as in the claim, like `idempotent` and `utc_offset_s`.
+        is_last_attempt: as in the claim, like `excused_delay_ms`, `idempotent` and `utc_offset_s`.
         forbids_repeat: the task declares `idempotent=False` in the worker's code.
         unset: as in the target.
         drain_s: how long the task may continue after a SIGTERM from outside Fencepost.
@@ -79,6 +79,7 @@ class Request(TypedDict):
     has_retry_on: NotRequired[bool]
     retry_on: NotRequired[list[str] | None]
     is_last_attempt: NotRequired[bool | None]
+    excused_delay_ms: NotRequired[int | None]
     idempotent: NotRequired[bool | None]
     forbids_repeat: NotRequired[bool]
     unset: NotRequired[dict[str, object] | None]
@@ -137,6 +138,7 @@ def _build_run(request: Request) -> Run:
         _shifted_time=None if shifted_to is None else datetime.fromisoformat(shifted_to),
         _retry_on=request.get("retry_on"),
         _is_last_attempt=request.get("is_last_attempt"),
+        _excused_delay_ms=request.get("excused_delay_ms"),
         _idempotent=request.get("idempotent"),
         _arguments=request["args"],
     )

@@ -58,6 +58,7 @@ class Claim(Struct, frozen=True):
         utc_offset_s: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
         shifted_to: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
         shifted_offset_s: of the schedule's time zone at `shifted_to`, if the cluster knows it.
+        excused_delay_ms: the longest delay of a `RetryLater` that would use no attempt. It affects only messages.
     """
 
     binding: Binding
@@ -72,3 +73,4 @@ class Claim(Struct, frozen=True):
     utc_offset_s: Annotated[int, Meta(gt=-86_400, lt=86_400)] | UnsetType = UNSET
     shifted_to: str | UnsetType = UNSET
     shifted_offset_s: Annotated[int, Meta(gt=-86_400, lt=86_400)] | UnsetType = UNSET
+    excused_delay_ms: int | UnsetType = UNSET

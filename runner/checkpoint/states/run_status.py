@@ -157,6 +157,7 @@ def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool
     """Return whether the retry limit allows another launch.
 
     Failed and Quiesced attempts are counted, so that work which kills its worker stops too. No other launch is retried.
+    An excused `RetryLater` has limits of its own (`postponements`).
 
     Args:
         further_failures: failures to assume beyond the recorded ones; 1 asks whether an open attempt can be retried.
@@ -166,7 +167,7 @@ def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool
     failures = 0
     for attempt in history.current_attempts():
         # A broken worker must not use up the retries of a job that it never started (reason `not_started`).
-        if attempt.state is AttemptState.FAILED and not proved_not_started(attempt):
+        if attempt.state is AttemptState.FAILED and not proved_not_started(attempt) and not attempt.excused:
             failures += 1
         if attempt.state is AttemptState.QUIESCED:
             failures += 1

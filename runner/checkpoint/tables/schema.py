@@ -235,7 +235,7 @@ CREATE TABLE attempts (
     kind TEXT NOT NULL, tail TEXT NOT NULL, evidence TEXT NOT NULL, revision INTEGER NOT NULL,
     exempt INTEGER, rejected_by TEXT, host TEXT, adopted_from TEXT, result TEXT, retry_excluded INTEGER,
     postponed INTEGER, worker_pod TEXT, failure_kind TEXT, idempotent INTEGER, retry_request TEXT, retry_list TEXT,
-    killed_processes INTEGER,
+    killed_processes INTEGER, excused INTEGER,
     PRIMARY KEY (run_id, n),
     CHECK (token IS NULL OR fenced = 0)
 ) STRICT, WITHOUT ROWID"""

@@ -27,6 +27,7 @@ from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.models.queries import ApplyQuery
 from fencepost.models.status.consoles import ConsoleForm
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -460,6 +461,8 @@ class Management:
             spec = structs.replace(spec, required=True)
         elif spec.required is UNSET:
             spec = structs.replace(spec, required_by_default=True)
+        if not Feature.EXCUSED_POSTPONEMENTS.is_in(self.node.cluster_version):
+            spec = structs.replace(spec, retry=structs.replace(spec.retry, postpones=UNSET))
         op = structs.replace(op, spec=fleet.in_task_pool(spec))
         return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op
 

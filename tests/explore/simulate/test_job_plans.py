@@ -31,7 +31,7 @@ def test_fixed_seeds():
         *("rescheduled", "rescheduling refused: job_already_due", "rescheduling refused: job_due_later"),
         *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
         *("bulk rerun", "bulk rerun: not repeated", "bulk rerun: refused", "bulk cancel"),
-        *("retry now", "retry now refused: not_pending"),
+        *("retry now", "retry now refused: not_pending", "postponements without a retry policy"),
         *("unconfirmed timeouts", "scheduled launches"),
     }
 

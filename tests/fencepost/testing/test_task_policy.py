@@ -10,6 +10,7 @@ import pytest
 
 import fencepost
 from fencepost import RetryLater
+from fencepost.runner.checkpoint.states import postponements
 from fencepost.worker import task_policy
 
 JOB = {"namespace": "shop", "id": "a"}
@@ -131,6 +132,59 @@ def test_an_idempotent_task_that_gives_up_at_a_stop_request_is_retried_although_
 def test_retry_later_replaces_the_backoff_and_uses_an_attempt(client, after_s):
     calls = failing(client, RetryLater(after=after_s), retry={"attempts": 3, "backoff": 60})
     assert (client.submit("work", **JOB).wait().state, gaps_s(calls)) == ("Failed", [after_s] * 2)
+
+
+@pytest.mark.parametrize(
+    ("after", "policy", "launches"),
+    [
+        ("6h", {}, 5),
+        ("7h", {"idempotent": False}, 4),
+        ("25h", {}, 1),
+        ("12h", {"idempotent": True}, 5),
+        (1, {"retry": {"jitter": 1}}, 7),
+    ],
+)
+def test_without_attempts_retry_later_is_honoured_for_a_day_and_a_bounded_number_of_times(
+    client, after, policy, launches, caplog, monkeypatch
+):
+    monkeypatch.setattr(postponements, "MAX_EXCUSED", 6)
+    caplog.set_level(logging.INFO, "fencepost.tasks")
+    calls = failing(client, RetryLater(after), **policy)
+    job = client.submit("work", **JOB)
+    client.rerun(job.wait().run_id)
+    assert (job.wait().state, len(calls)) == ("Failed", 2 * launches)
+    levels = [each.levelname for each in caplog.records if each.name == "fencepost.tasks"]
+    assert levels == (["INFO"] * (launches - 1) + ["ERROR"]) * 2
+    assert not job.status().outstanding.action.caution
+
+
+@pytest.mark.parametrize(
+    ("error", "policy", "launches"),
+    [
+        (OSError(), {}, 3),
+        (OSError(), {"retry_on": OSError, "idempotent": False}, 3),
+        (ExceptionGroup("", [RetryLater(1), OSError()]), {}, 3),
+        (OSError(), {"idempotent": True}, 5),
+    ],
+)
+def test_other_failures_have_their_usual_attempts_after_retry_later(client, error, policy, launches):
+    @fencepost.task("work", **policy)
+    def work(run):
+        raise RetryLater(1) if run.attempt <= 2 else error
+
+    run = client.get_run(client.submit("work", **JOB).wait().run_id)
+    assert (run.state, len(run.attempts)) == ("Failed", launches)
+
+
+def test_retry_later_uses_the_only_attempt_of_a_schedule_and_of_a_job_from_before_the_upgrade(client):
+    calls = failing(client, RetryLater(1))
+    node = client._worker.voter._node
+    node.cluster_version = 12
+    job = client.submit("work", delay=60, **JOB)
+    del node.cluster_version
+    client.put_schedule("shop/sync", task="work", manual=True)
+    assert (job.wait().state, client.wait(client.trigger("shop/sync").run_id).state) == ("Failed", "Failed")
+    assert len(calls) == 2
 
 
 @pytest.mark.parametrize("attempts", [1, 3])

@@ -213,6 +213,7 @@ class IsolatedTaskEngine:
             has_retry_on=has_retry_on(target.task, retry_on),
             retry_on=retry_on,
             is_last_attempt=None if claim.is_last_attempt is msgspec.UNSET else claim.is_last_attempt,
+            excused_delay_ms=None if claim.excused_delay_ms is msgspec.UNSET else claim.excused_delay_ms,
             idempotent=None if claim.idempotent is msgspec.UNSET else claim.idempotent,
             utc_offset_s=None if claim.utc_offset_s is msgspec.UNSET else claim.utc_offset_s,
             forbids_repeat=policy_of(target.task).idempotent is False,

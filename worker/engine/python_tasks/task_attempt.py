@@ -50,6 +50,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         _shifted_time=shifted_local_time(claim),
         _retry_on=None if target.retry_on is UNSET else target.retry_on,
         _is_last_attempt=None if claim.is_last_attempt is UNSET else claim.is_last_attempt,
+        _excused_delay_ms=None if claim.excused_delay_ms is UNSET else claim.excused_delay_ms,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,
         _arguments=target.args,
     )

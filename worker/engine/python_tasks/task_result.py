@@ -165,13 +165,15 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     if excluded := called and not permanent and not _is_listed(fault, run):
         permanent, evidence = True, f"{evidence}; not listed in retry_on{_note_unresolved(run)}"
     is_retry_later = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
-    if is_retry_later and is_last_attempt(run):
+    delay_ms = _requested_delay_ms(members)
+    is_last = is_last_attempt(run, delay_ms or 0)
+    if is_retry_later and is_last:
         evidence += "; no attempts are left"
-    postponed = is_retry_later and is_last_attempt(run) is False
+    postponed = is_retry_later and is_last is False
     result = Result(succeeded=False, evidence=evidence, tail=tail, permanent=permanent, retry_excluded=excluded)
     if called:
         result = result._replace(
-            retry_in_ms=_requested_delay_ms(members),
+            retry_in_ms=delay_ms,
             postponed=postponed,
             asked_for_retry=_asks_for_retry(fault, run, by_listing=False),
             is_listed=_asks_for_retry(fault, run, by_listing=True),

@@ -59,6 +59,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, f
 from fencepost.runner.checkpoint.states.completion import result_in
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, report_fact
 from fencepost.runner.checkpoint.states.former_holders import former_workers
+from fencepost.runner.checkpoint.states.postponements import is_excused
 from fencepost.runner.checkpoint.states.repeats import is_interruption
 from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay
 from fencepost.runner.checkpoint.states.run import RunHistory
@@ -288,6 +289,10 @@ def _store_reported(
     if requested.exactly_ms is not None and commit.has(Feature.POSTPONED_ATTEMPTS):
         # The task chose to wait, which must not lengthen the backoff of its later failures.
         reported = replace(reported, postponed=True)
+    if is_excused(
+        commit.cache.schedule_of(run).spec.retry, reported, history.current_attempts(), requested.exactly_ms or 0
+    ):
+        reported = replace(reported, excused=True)
     after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
     # Only a finished run refuses `Settle`. Its attempts are finished too, and a report changes the state of such an
     # attempt only while its run is Pending (`awaited`).

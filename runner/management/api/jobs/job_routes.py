@@ -98,6 +98,8 @@ def checked_submission(body: JobBody) -> tuple[ScheduleSpec, int | None]:
         spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
     except InvalidDefinition as error:
         raise _invalid_job(error) from error
+    if body.call is not None and body.retry.attempts is None:
+        spec = replace(spec, retry=replace(spec.retry, postpones=True))
     return spec, (body.delay_ms or 0) if body.at is None else None
 
 

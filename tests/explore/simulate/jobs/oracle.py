@@ -40,6 +40,7 @@ class Job:
         starts_by_s: the deadline of a task's first launch, or of every request.
         ended_s: a lower bound of when it reached a final state.
         in_doubt: a restore came after its due time, so a task must not launch without a rerun.
+        attempts: None if it sets none. It then has one, which `RetryLater` does not use.
         launches: of its task, since its creation or its last rerun.
         before_rerun: the claim times of the attempts that preceded its last rerun.
         overridden: its last rerun was an informed decision to risk a repeat.
@@ -50,7 +51,7 @@ class Job:
     kind: str
     script: list[str]
     timeout_s: int | None
-    attempts: int
+    attempts: int | None
     deadline_s: int | None
     retention_s: int
     due_s: float
@@ -267,11 +268,19 @@ class Oracle:
         self.require(job.kind == "webhook" or not job.in_doubt, f"{job_id} launched although it may have run")
         job.launches += 1
 
+    def _allowed_launches(self, job, latest):
+        """Return a task's limit, given its latest execution in a list. No plan reaches the limits on `RetryLater`."""
+        if job.attempts is not None:
+            return job.attempts
+        is_postponed = any(each.behaviour == "retries later" and each.end == "failed" for each in latest)
+        self.counts["postponements without a retry policy"] += is_postponed
+        return job.launches + is_postponed
+
     def _check_repeat(self, job_id, job, last):
         if job.kind == "webhook":
             is_retry = last.end != "returned" or last.started_s < self._restored_s
         else:
-            is_retry = 0 < job.launches < job.attempts and last.end == "failed"
+            is_retry = 0 < job.launches < self._allowed_launches(job, [last]) and last.end == "failed"
             is_retry = is_retry and not last.failed_permanently
             is_retry = is_retry and not last.raised_unlisted_after(job.timeout_s, RACE_S)
             if (
@@ -349,7 +358,7 @@ class Oracle:
             return
         if job.launches or not job.reruns:  # a rerun that expires returns to the earlier result
             used = job.launches + sum(each["claimed_at"] not in job.before_rerun for each in refusals)
-            is_final = used == job.attempts or any(
+            is_final = used == self._allowed_launches(job, self._executions[job.token][-1:]) or any(
                 each.failed_permanently or each.raised_unlisted_after(job.timeout_s, -RACE_S)
                 for each in self._executions[job.token][-1:]
             )

@@ -33,6 +33,7 @@ def draw_jobs(seed):
     steps += _bulk_actions(Random(f"{seed} bulk actions"), tokens)
     steps += _late_claims(Random(f"{seed} late claims"), tokens)
     steps += _retries_now(Random(f"{seed} retries now"), steps, tokens)
+    steps += _postponements(Random(f"{seed} postponements"), steps)
     steps += _sweeps(Random(f"{seed} sweeps"), max(step[0] for step in steps), tokens)
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, "jobs", actions=tuple(actions))
@@ -59,6 +60,13 @@ def _retries_now(random, steps, tokens):
         if random.random() < 0.5
     ]
     return [*added, *((random.choice(submitted)[0] + random.randrange(1, 60), "retry_all_now") for _ in range(2))]
+
+
+def _postponements(random, steps):
+    """Submit a job without a retry policy that raises `RetryLater`, and then does something else."""
+    job = _job(random, FIRST_TOKEN - 1, 0) | {"kind": random.choice(("blocking", "async")), "attempts": None}
+    job["script"] = ["retries later"] * random.choice((1, 3)) + [random.choice(_TASKS), "quick"]
+    return [(random.choice(steps)[0], "submit", "Postponed", job, False)]
 
 
 def _bulk_actions(random, tokens):
