@@ -836,6 +836,9 @@ components:
           type: integer
           exclusiveMinimum: -86400
           exclusiveMaximum: 86400
+        excused_delay_ms:
+          description: the longest delay of a `RetryLater` that would use no attempt. It affects only messages.
+          type: integer
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object
@@ -2528,6 +2531,10 @@ components:
         drops_decorator:
           description: a decorator above `@task` wraps it, so the worker refuses every call.
           type: boolean
+        pool:
+          description: the pool that it declares, for calls that name none.
+          type: string
+          maxLength: 64
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object
