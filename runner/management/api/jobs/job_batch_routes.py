@@ -31,6 +31,7 @@ from fencepost.models.jobs import (
     key_in_batch,
 )
 from fencepost.models.queries import SubmitQuery
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -203,8 +204,10 @@ def _refuse_distant(valid: Sequence[_Job], now_ms: int) -> None:
 def _refuse_unsupported(valid: Sequence[_Job], voter: Voter) -> None:
     """Give each job that needs a later cluster version its own error, so that the others have definite results."""
     status = voter.node.status()
+    if status.cluster_version == VERSION:
+        return
     for job in valid:
-        op = SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False)
+        op = voter.with_cluster_settings(SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False))
         if job.outcome is None and (error := version_error(op, status.cluster_version)) is not None:
             job.outcome = name_hold(not_applied(error), status, in_kubernetes=voter.in_kubernetes)
 
