@@ -13,6 +13,7 @@ from msgspec.structs import astuple, replace
 from fencepost.models.common import DEFAULT_RETENTION_S, DEFAULT_WINDOW_S, EventType, Overlap, Source
 from fencepost.models.once import Once, Per
 from fencepost.models.params import Param
+from fencepost.models.rates import Rate
 from fencepost.models.shift import MAX_MOVE_DAYS, Shift
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
@@ -233,6 +234,7 @@ class ScheduleSpec(Struct, frozen=True):
         shift: moves occurrences to business days. Each keeps its scheduled time as its identity.
         required_by_default: what applies if `required` is unset. The owner derives it, and it is never False.
         required_by_task: `required` is true only because a worker reported that of the task; see `as_declared`.
+        group: the group that its runs belong to, within its namespace.
     """
 
     namespace: str
@@ -269,6 +271,7 @@ class ScheduleSpec(Struct, frozen=True):
     shift: Shift | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
     required_by_task: bool | UnsetType = UNSET
+    group: str | UnsetType = UNSET
 
     @property
     def as_declared(self) -> ScheduleSpec:
@@ -350,11 +353,20 @@ DERIVED_FIELDS: Final = frozenset({"schedule_id", "required_by_default", "requir
 _TARGET: Final = ScheduleSpec.__struct_fields__.index("target")
 
 
+class Throttle(Struct, frozen=True, omit_defaults=True):
+    """A pool's `rate` and `per_group`. The owner enforces them, and the state machine only stores them."""
+
+    rate: Rate | None = None
+    group_limit: int | None = None
+    group_rate: Rate | None = None
+
+
 class PoolSpec(Struct, frozen=True):
-    """A pool's name and its limit on concurrent attempts."""
+    """A pool's name, its limit on concurrent attempts, and any further limits."""
 
     name: str
     limit: Annotated[int, Meta(ge=0)]
+    throttle: Throttle | UnsetType = UNSET
 
 
 class EndpointSpec(Struct, frozen=True):

@@ -7945,6 +7945,11 @@ components:
           description: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
           type: integer
+        group:
+          description: the group that it belongs to within its namespace, such as a customer; printable.
+          type: string
+          maxLength: 200
+          minLength: 1
     JobChanged:
       description: A job as of the commit of a submission, rescheduling or cancellation; see `JobForm`.
       type: object
@@ -8139,6 +8144,9 @@ components:
         required_by_default:
           description: present if it is required without declaring that.
           type: boolean
+        group:
+          description: present if the submission named one.
+          type: string
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -9099,6 +9107,19 @@ components:
         is_required_by_default:
           description: none of those declares `required`, and the pause has passed over an occurrence.
           type: boolean
+    PerGroupBody:
+      description: The limits that apply to each group of a pool.
+      type: object
+      additionalProperties: false
+      properties:
+        limit:
+          description: 'maximum number of a group''s concurrent attempts, at least 1. Default: unlimited.'
+          type: integer
+          minimum: 1
+        rate:
+          description: 'maximum number of a group''s attempts that start in any window of this length. Default:
+            unlimited.'
+          type: string
     PeriodResolved:
       description: The period whose resolution was stored or removed. `changed` includes its scheduled runs, with
         their states.
@@ -9286,19 +9307,25 @@ components:
           maximum: 9007199254740991
           default: null
     PoolBody:
-      description: A pool's name and concurrency limit.
+      description: A pool's name and limits. Notifications do not count toward them.
       type: object
       required:
       - name
-      - limit
       additionalProperties: false
       properties:
         name:
           type: string
         limit:
-          description: maximum number of concurrent attempts, other than notifications; 0 stops new launches.
+          description: 'maximum number of concurrent attempts; 0 stops new launches. Default: unlimited.'
           type: integer
           minimum: 0
+        rate:
+          description: 'maximum number of attempts that start in any window of this length, such as `600/m` or `100/10s`:
+            1 to 1,000,000 per 1 s to 1 d. Default: unlimited.'
+          type: string
+        per_group:
+          description: the limits of each group. They do not apply to work without a group.
+          $ref: '#/components/schemas/PerGroupBody'
     PoolQueue:
       description: A full pool with Pending runs, in which an Unknown or Cancelling attempt holds a slot. Its attestation
         frees that.
@@ -9374,7 +9401,7 @@ components:
           items:
             type: string
         pools:
-          description: pools that would be created or get a different limit.
+          description: pools that would be created or get different limits.
           type: array
           items:
             type: string
@@ -10676,6 +10703,9 @@ components:
         pool:
           description: worker pool.
           type: string
+        group:
+          description: present if it belongs to a group.
+          type: string
         endpoint:
           description: destination of a delivery; null for other runs.
           type:
@@ -10985,6 +11015,11 @@ components:
           description: 'move an occurrence on an excluded date `to` the previous or next business day, and then
             `days` further business days, 0 to 20. Default: excluded dates are skipped.'
           $ref: '#/components/schemas/Shift'
+        group:
+          description: 'the group that its runs belong to, such as a customer: 1 to 200 printable characters.'
+          type: string
+          maxLength: 200
+          minLength: 1
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -11245,6 +11280,11 @@ components:
           description: 'move an occurrence on an excluded date `to` the previous or next business day, and then
             `days` further business days, 0 to 20. Default: excluded dates are skipped.'
           $ref: '#/components/schemas/Shift'
+        group:
+          description: 'the group that its runs belong to, such as a customer: 1 to 200 printable characters.'
+          type: string
+          maxLength: 200
+          minLength: 1
         schedule_id:
           type: string
         enabled:
@@ -11581,6 +11621,9 @@ components:
         pool:
           description: worker pool.
           type: string
+        group:
+          description: present if it belongs to a group.
+          type: string
         endpoint:
           description: destination of a delivery; null for other runs.
           type:
@@ -11693,8 +11736,8 @@ components:
           description: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
           type: boolean
         definition_changed:
-          description: present if its schedule's target, pool, `retry`, `on_unknown` or `idempotent` has changed
-            since.
+          description: present if its schedule's target, pool, group, `retry`, `on_unknown` or `idempotent` has
+            changed since.
           type: boolean
         dependants:
           description: the schedules that a successful rerun would concern; omitted if there are none.
@@ -13381,8 +13424,8 @@ components:
       - run_id
       properties:
         code:
-          description: '`overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `schedule_held`, `endpoint_off`,
-            `endpoint_rests` or `endpoint_full`.'
+          description: '`overlap`, `queued`, `backoff`, `pool_full`, `pool_rate`, `group_full`, `group_rate`, `no_worker`,
+            `frozen`, `schedule_held`, `endpoint_off`, `endpoint_rests` or `endpoint_full`.'
           type: string
         summary:
           description: completes "waiting for", without CLI advice.

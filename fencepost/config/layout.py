@@ -33,6 +33,7 @@ class Layout:
         hosts: the advertised host of each voter that is not on loopback.
         listen: the address that the first voter binds, or all voters if it is a wildcard; None for the default.
         webhooks_to_loopback: the workers may send webhooks to their own machine.
+        serves_all_pools: the workers' credentials allow every pool, instead of only `default`.
         tls_from_ms: creation time of the CA, which enables TLS on all hosts; None for
             a cluster on one machine, which uses plain HTTP.
         name: the display name in the console.
@@ -44,6 +45,7 @@ class Layout:
     base_port: int
     hosts: Mapping[str, str]
     webhooks_to_loopback: bool = False
+    serves_all_pools: bool = False
     tls_from_ms: int | None = None
     name: str = "fencepost"
     listen: str | None = None
@@ -103,7 +105,7 @@ class Layout:
             *_principal_lines("recovery", "recovery"),
         ]
         for worker in self.worker_names():
-            lines += [*_principal_lines(worker, "worker"), 'pools = ["default"]']
+            lines += [*_principal_lines(worker, "worker"), *(() if self.serves_all_pools else ('pools = ["default"]',))]
         return "\n".join(lines) + "\n"
 
     def _worker_toml(self, name: str) -> str:

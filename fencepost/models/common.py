@@ -60,6 +60,7 @@ class Launch(StrEnum):
 MAX_BODY_BYTES: Final = 1 << 20
 MAX_ATTEMPT: Final = 2**31 - 1
 Name = Annotated[str, Meta(pattern=rf"^{NAME_PATTERN}\Z")]
+Group = Annotated[str, Meta(min_length=1, max_length=200)]
 NAME_FORM: Final = "1 to 64 of a-z, 0-9, '.', '_', '-', beginning and ending with a letter or digit"
 NAME_CONSTRAINT: Final = "`str` matching regex " + repr(rf"^{NAME_PATTERN}\Z")
 """How a msgspec error refers to `Name`."""

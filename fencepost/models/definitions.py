@@ -22,6 +22,7 @@ from fencepost.models.common import (
     EventType,
     Fold,
     Gap,
+    Group,
     Name,
     Overlap,
 )
@@ -144,6 +145,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
             `manual`.
         shift: move an occurrence on an excluded date `to` the previous or next business day, and then `days` further
             business days, 0 to 20. Default: excluded dates are skipped.
+        group: the group that its runs belong to, such as a customer: 1 to 200 printable characters.
     """
 
     namespace: Name
@@ -181,6 +183,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     required_within_s: int | UnsetType = UNSET
     once: Once | UnsetType = UNSET
     shift: Shift | UnsetType = UNSET
+    group: Group | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
@@ -268,15 +271,32 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
     dates: tuple[str, ...]
 
 
-class PoolBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """A pool's name and concurrency limit.
+class PerGroupBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The limits that apply to each group of a pool.
 
     Attributes:
-        limit: maximum number of concurrent attempts, other than notifications; 0 stops new launches.
+        limit: maximum number of a group's concurrent attempts, at least 1. Default: unlimited.
+        rate: maximum number of a group's attempts that start in any window of this length. Default: unlimited.
+    """
+
+    limit: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+    rate: str | UnsetType = UNSET
+
+
+class PoolBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """A pool's name and limits. Notifications do not count toward them.
+
+    Attributes:
+        limit: maximum number of concurrent attempts; 0 stops new launches. Default: unlimited.
+        rate: maximum number of attempts that start in any window of this length, such as `600/m` or `100/10s`: 1 to
+            1,000,000 per 1 s to 1 d. Default: unlimited.
+        per_group: the limits of each group. They do not apply to work without a group.
     """
 
     name: str
-    limit: Annotated[int, Meta(ge=0)]
+    limit: Annotated[int, Meta(ge=0)] | UnsetType = UNSET
+    rate: str | UnsetType = UNSET
+    per_group: PerGroupBody | UnsetType = UNSET
 
 
 class SourceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -381,7 +401,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
     Attributes:
         differences: the keys that would change, per object.
         revives: deleted schedules that would be restored with their previous ID.
-        pools: pools that would be created or get a different limit.
+        pools: pools that would be created or get different limits.
         new_pools: pools that would be created.
         endpoints: endpoints that would be created or changed.
         new_endpoints: endpoints that would be created.

@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.common import JobStateName, Name
+from fencepost.models.common import Group, JobStateName, Name
 from fencepost.models.definitions import RetryBody
 from fencepost.models.outstanding.outstanding_work import OutstandingForm
 from fencepost.models.outstanding.resolutions import RESOLVABLE, ResolutionForm
@@ -78,6 +78,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
             If absent, only its own failures are retried, and if false, only those that ask for it. Not valid for webhooks.
         required_within_s: required work that is unfinished this long after it fell due is late. By default 24 hours,
             or the timeout if that is longer.
+        group: the group that it belongs to within its namespace, such as a customer; printable.
     """
 
     call: TaskTarget | None = None
@@ -92,6 +93,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     required: bool | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
     required_within_s: int | UnsetType = UNSET
+    group: Group | UnsetType = UNSET
 
 
 class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
@@ -133,6 +135,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         idempotent: present if the submission declared it. False once its task's own declaration has overruled that.
         required_within_s: present if the submission set it.
         required_by_default: present if it is required without declaring that.
+        group: present if the submission named one.
     """
 
     namespace: str
@@ -161,6 +164,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     idempotent: bool | UnsetType = UNSET
     required_within_s: int | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
+    group: str | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

@@ -101,6 +101,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
         late_s: seconds from the scheduled, shifted or postponed time to the run's creation; null for a manual run.
         beside: it runs concurrently, without taking the schedule's overlap slot.
         pool: worker pool.
+        group: present if it belongs to a group.
         endpoint: destination of a delivery; null for other runs.
         started: whether a Cancelled run's work had started; null if that is unknown, and in other states.
         reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced run's work reported a result; otherwise null.
@@ -125,6 +126,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
     late_s: float | None
     beside: bool
     pool: str
+    group: str | UnsetType = UNSET
     endpoint: str | None
     started: bool | None = None
     reported_result: str | None = None
@@ -304,8 +306,8 @@ class WaitingForm(Struct, frozen=True):
     """Why a Pending run has not started.
 
     Attributes:
-        code: `overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `schedule_held`, `endpoint_off`,
-            `endpoint_rests` or `endpoint_full`.
+        code: `overlap`, `queued`, `backoff`, `pool_full`, `pool_rate`, `group_full`, `group_rate`, `no_worker`, `frozen`,
+            `schedule_held`, `endpoint_off`, `endpoint_rests` or `endpoint_full`.
         summary: completes "waiting for", without CLI advice.
         command: a CLI command that resolves or explains the wait.
         run_id: the run that must finish first.
@@ -373,7 +375,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
             resolved as done, so that a rerun needs `succeeded`.
         repeats: present if a rerun needs `succeeded`, because it would repeat work that is `partly_done`, that a
             `manual_run` has done or is doing, or that of a `dependant`'s manual run.
-        definition_changed: present if its schedule's target, pool, `retry`, `on_unknown` or `idempotent` has changed since.
+        definition_changed: present if its schedule's target, pool, group, `retry`, `on_unknown` or `idempotent` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
         pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
         dependants: the schedules that a successful rerun would concern; omitted if there are none.

@@ -20,7 +20,8 @@ from fencepost.models.file_keys import FILE_KEYS, TRIGGER_KEYS
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
-from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
+from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.pool import pool_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -82,7 +83,7 @@ def convert_schedules(file: TomlFile, *, allow_empty: bool = False) -> ApplyBody
     calendar_bodies, calendars = load_calendars(file, partial(_entry_label, file))
     loader = _Loader(file)
     body = ApplyBody(
-        pools=loader.load("pool", PoolBody, _check_pool),
+        pools=loader.load("pool", PoolBody, pool_spec),
         schedules=loader.load("schedule", ScheduleBody, partial(_check_schedule, calendars)),
         endpoints=loader.load("endpoint", EndpointBody, endpoint_spec),
         notify=loader.load("notify", NotifyBody, rule_spec),
@@ -190,12 +191,6 @@ class _Loader:
         key = ".".join(each for each in keys[2:] if isinstance(each, str))
         prefix = f"{key if key.isprintable() else quoted(key)}: " if key and not message.startswith(f"{key} ") else ""
         return self._file.error_at(keys, _entry_label(self._file, keys) + prefix + message)
-
-
-def _check_pool(body: PoolBody) -> None:
-    """Raise InvalidDefinition if the pool's limit exceeds the maximum."""
-    if body.limit > MAX_INTEGER:
-        raise InvalidDefinition(("limit",), f"{body.limit} is too large; the maximum is {MAX_INTEGER}")
 
 
 def _check_schedule(calendars: Calendars, body: ScheduleBody) -> None:

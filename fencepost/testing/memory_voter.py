@@ -227,9 +227,13 @@ class MemoryVoter:
             if fire_ms is not None and fire_ms <= now_ms:  # the owner has postponed it
                 fire_ms = now_ms + round(TIMING.pulse_s * 1000)
             deadline_ms = next_deadline_ms(self._node.db, now_ms)
-            if deadline_ms is not None and self._machine.open_attempts(self._node.db):  # a run may wait behind them
-                deadline_ms = min(deadline_ms, now_ms + excused_waits.INTERVAL_MS)
-        events_ms = (each for each in (fire_ms, deadline_ms) if each is not None and each < now_ms + _HORIZON_MS)
+            throttled_ms = owned.throttled_for_ms
+            if deadline_ms is not None and (throttled_ms is not None or self._machine.open_attempts(self._node.db)):
+                deadline_ms = min(deadline_ms, now_ms + excused_waits.INTERVAL_MS)  # a run may wait behind them
+            opens_ms = None if throttled_ms is None else now_ms + max(throttled_ms, 1)
+        events_ms = (
+            each for each in (fire_ms, deadline_ms, opens_ms) if each is not None and each < now_ms + _HORIZON_MS
+        )
         return min(events_ms, default=None)
 
 

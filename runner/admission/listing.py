@@ -170,7 +170,7 @@ def _allows_pacing(db: sqlite3.Connection, memory: CheckpointCache, claimed: Col
         run = memory.run(db, attempt.run_id)
         assert run is not None, "an attempt without its run"
         has_waited = attempt.claimed_ms - run.not_before_ms > PROMPT_CLAIM_MS
-        if has_waited or attempt.is_delivery:  # an endpoint always has a concurrency limit
+        if has_waited or attempt.is_delivery or run.group_name:  # an endpoint has a limit, and a group may have one
             return False
     limits = queries.pool_limits(db)
     return all(limits.get(attempt.authority) == NO_POOL_LIMIT for attempt in claimed)

@@ -15,7 +15,9 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import lateness
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.runs import grouped
 from fencepost.runner.checkpoint.tables.runs.open_attempts import all_attempts
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, NOT_DELIVERY, RUNS_AFTER
 from fencepost.runner.planning.late_starts import following_due_ms, for_planning
@@ -65,7 +67,7 @@ class Waits:
     ) -> None:
         self._db, self._memory, self._now_ms = db, memory, now_ms
         self._fleet = Fleet(connected, queries.drained_workers(db))
-        self._pools = memory.pools(db)
+        self._pools, self._throttles = memory.pools(db), Throttles.as_stored(db)
         attempts = all_attempts(memory.open_attempts(db))
         active = [each for each in attempts if each.state is not AttemptState.CANCELLING]
         self._busy_pools = {each.authority for each in active}
@@ -101,10 +103,19 @@ class Waits:
         return first.not_before_ms <= self._now_ms and self._is_behind_active_runs(first)
 
     def _is_behind_active_runs(self, run: Run) -> bool:
-        """Return whether Active runs have slots that a ready run needs. Unknown ones may keep theirs for ever."""
+        """Return whether Active runs have slots that a ready run needs, or it waits for a rate.
+
+        Unknown runs may keep their slots for ever.
+        """
         pool = self._pools.get(run.pool)
         if pool is None or pool.held >= pool.limit:
             return pool is not None and pool.limit > 0 and run.pool in self._busy_pools
+        work = (run.pool, run.namespace, run.group_name)
+        if run.group_name and (room := self._throttles.exhausted(*work)) and room.limit == "group_full":
+            holder = grouped.first_holder(self._db, (run.pool, run.namespace, run.group_name))
+            return holder is not None and holder.is_active
+        if self._throttles.holds_back(run.run_id, *work):
+            return True
         return any(
             each.serves_scope(run.pool, run.namespace) and each.supports(run.kind, run.needs)
             for each in self._busy_workers

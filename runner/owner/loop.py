@@ -236,8 +236,9 @@ class Loop:
             owned.served.record_turn(self._clock.mono_s(), could_commit=could_commit)
             self._in_turn = False
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
-        is_behind = not owned.fire_times.complete or owned.set_aside.is_behind or owned.router.is_behind
-        return could_commit and (again or is_behind or len(self._queue) > 0)
+        is_behind = owned.set_aside.is_behind or owned.groups.is_behind or owned.router.is_behind
+        has_more = len(self._queue) > 0 or not owned.fire_times.complete or is_behind
+        return could_commit and (again or has_more)
 
     def _dequeue(self, limit: int, status: Status) -> list[QueuedOp]:
         """Take up to `limit` queued operations. While disk space is low, reject and omit those that would add data."""
@@ -289,6 +290,7 @@ class Loop:
         """Refresh the epoch's time estimate, and log any change in clock state."""
         before = owned.time_estimate
         owned.time_estimate = found = self._estimate_time(before, owned.now_ms)
+        owned.rate_clock.advance(owned.first_head, found)
         if found.now_ms - owned.now_ms > MAX_TRUSTED_OUTAGE_MS and not self._trusts_any_outage:
             owned.hold_pruning(found.now_ms)
         state = clock_state_of(found)

@@ -32,10 +32,12 @@ from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes, Wo
 from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey
 from fencepost.runner.owner.epoch_history import EpochHistory, RollbackReport
 from fencepost.runner.owner.excused_waits import WaitSweep
+from fencepost.runner.owner.group_queues import GroupQueues
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
 from fencepost.runner.owner.pacing import Turnover
 from fencepost.runner.owner.quarantine import Quarantine, plan_key
+from fencepost.runner.owner.rate_clock import RateClock
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.row_waiters import RowWaiters
 from fencepost.runner.owner.run_router import RunRouter
@@ -98,6 +100,8 @@ class OwnedEpoch:
         delivery_cursor: cursor of the scan for claimable webhook deliveries.
         notification_cursors: cursors of the run scan and the delivery scan, for notifications only.
         set_aside: the work that those scans skip, because it cannot start.
+        groups: the turns of the groups that have waiting runs.
+        rate_opens_ms: when the rate of a pool with waiting runs next allows a claim, by `rate_clock`.
         scopes: the namespaces that compete for slots.
         overtakers: the schedules that went ahead of waiting jobs.
         last_claims: the sequence number of each namespace's latest claim.
@@ -139,6 +143,9 @@ class OwnedEpoch:
     notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
     set_aside: SetAside = field(default_factory=SetAside)
     router: RunRouter = field(default_factory=RunRouter)
+    groups: GroupQueues = field(default_factory=GroupQueues)
+    rate_clock: RateClock = field(default_factory=RateClock)
+    rate_opens_ms: int | None = None
     scopes: KnownScopes = field(default_factory=KnownScopes)
     overtakers: Overtakers = field(default_factory=dict)
     stranded: StrandedWatch = field(default_factory=StrandedWatch)
@@ -191,13 +198,21 @@ class OwnedEpoch:
         """Return whether every running worker has had time to poll this owner."""
         return self.served.served_s >= FRESH_POLLS * timing.poll_s
 
-    def next_turn_in_s(self, *, could_commit: bool) -> float | None:
-        """Return the seconds until the next occurrence, pruning or survey slice, or None to wait for the periodic turn.
+    @property
+    def throttled_for_ms(self) -> int | None:
+        """The time from the last turn until the wait of a group, or for a pool's rate, next ends."""
+        ends_ms = [each for each in (self.rate_opens_ms, self.groups.next_timer_ms) if each is not None]
+        return min(ends_ms) - self.rate_clock.now_ms if ends_ms else None
 
-        Overdue occurrences and pruning that cannot commit wait for that too.
+    def next_turn_in_s(self, *, could_commit: bool) -> float | None:
+        """Return the seconds until the next occurrence, end of a throttled wait, pruning or survey slice.
+
+        None means the periodic turn, for which overdue occurrences and pruning that cannot commit wait too.
         """
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
         waits_s.append(self.stranded.wait_s(self.served.served_s) if could_commit else None)
+        if could_commit and (throttled_ms := self.throttled_for_ms) is not None:
+            waits_s.append(max(throttled_ms, 0) / 1000)
         for next_ms in (self.fire_times.earliest_ms, self.next_job_ms):
             if self.time_estimate is not None and not self.time_estimate.halted and next_ms is not None:
                 ahead_ms = next_ms - self.time_estimate.now_ms
@@ -223,6 +238,7 @@ class OwnedEpoch:
         self.waiters.wake(result.changed)
         self.set_aside.record_changes(result.changed)
         self.router.record_changes(result.changed)
+        self.groups.record_changes(result.changed)
         if type(op) is SubmitJob and result.kind == "done":
             self.scopes.invalidate(unless_known=WorkScope(op.spec.pool, kind_of(op.spec.target), op.spec.namespace))
         elif type(op) in _MAY_CHANGE_SCOPES:
@@ -328,6 +344,7 @@ class OwnedEpoch:
         """Advance the claim rotation, and track the launches whose permits the same turn has not requested."""
         self.turnover.record_claims((claim.namespace for claim in claims), self.now_ms)
         self.last_claims = self.rotation_after(claims)
+        self.groups.record_claims(claims)
         for claim in claims:
             self.backlogs.record_claim(claim.namespace, claim.op.run_id, self.now_ms)
             if requesters.get(claim.op.run_id) == claim.op.worker:

@@ -74,7 +74,7 @@ class FreeSlots(Struct, frozen=True):
                 each.free * each.count for each in self.capacities if each.contact.serves_scope(name, namespace)
             )
             waiting = sum((run.lane, run.pool, run.namespace) == (lane, name, namespace) for run in self.claimable)
-            free += max(min(at_workers, self.pools[name].limit - self.pools[name].held) - waiting, 0)
+            free += max(min(at_workers, self.pools[name].free) - waiting, 0)
         return free
 
     def passing(self, oldest: Iterable[Schedule], due_by_need: DueByNeed, limit: int) -> list[str]:
@@ -111,15 +111,18 @@ class FreeSlots(Struct, frozen=True):
             contact.serves_scope(need.pool, namespace) and contact.supports(need.kind, need.capability)
         ):
             return 0
-        return max(min(worker.free_for(need.kind, need.pool), pool.limit - pool.held), 0)
+        return max(min(worker.free_for(need.kind, need.pool), pool.free), 0)
 
     def jobs_to_start(self, jobs: Iterable[Schedule], paced: Iterable[str]) -> Iterator[Schedule]:
-        """Yield the due one-off jobs, except those of a paced namespace beyond its free slots."""
+        """Yield the due one-off jobs, except those of a paced namespace beyond its free slots.
+
+        A job that names a group is never held back, because only its run gives that group a turn.
+        """
         left = {name: self.for_new_runs(name, Lane.JOB) for name in paced}
         for row in jobs:
-            if (name := row.spec.namespace) in left:
+            if (name := row.spec.namespace) in left and not row.spec.group:
                 left[name] -= 1
-            if left.get(name, 0) >= 0:
+            if left.get(name, 0) >= 0 or row.spec.group:
                 yield row
 
 

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.runs.waiting import (
     FAILED_STARTS,
     FUTURE_JOBS,
@@ -102,7 +103,8 @@ class Survey:
 
     Attributes:
         earlier_turns: the previous survey's `turns`.
-        turns: since when each queued run has had its schedule's overlap slot. The checkpoint does not store this.
+        turns: since when each queued run has had its schedule's overlap slot, and room under its pool's throttle.
+            The checkpoint does not store this.
         position: where to continue; None once complete.
         has_more_jobs: it stopped after the first slice of jobs that are not yet due.
         saw_every_task: beyond that slice, it saw a job of each task and pool.
@@ -135,10 +137,10 @@ class Survey:
             if is_last and self.position is not None:
                 found += self._sample_later_jobs(db, fleet, self.position)
         self.slices += 1
-        frozen = queries.head(db).frozen
+        frozen, throttles = queries.head(db).frozen, Throttles.as_stored(db)
         for work in found:
             worker_problem = _worker_problem(work, fleet)
-            ready_ms = None if frozen else self._ready_ms(work, now_ms)
+            ready_ms = None if frozen else self._ready_ms(work, now_ms, throttles)
             if ready_ms is not None:
                 scope = work.namespace, work.pool
                 self.ready_since_ms[scope] = min(ready_ms, self.ready_since_ms.get(scope, ready_ms))
@@ -189,10 +191,13 @@ class Survey:
         is_partial = self.position is not None or (key in self.groups and self.groups[key].is_estimate)
         return not is_partial and (not self.has_more_jobs or (self.saw_every_task and key.cause in _OF_NEEDS))
 
-    def _ready_ms(self, work: Waiting, now_ms: int) -> int | None:
+    def _ready_ms(self, work: Waiting, now_ms: int, throttles: Throttles) -> int | None:
         if work.run_id is None or work.ready_ms is None or work.ready_ms > now_ms:
             return None
-        if not work.was_queued:
+        is_throttled = work.pool in throttles.by_pool
+        if is_throttled and throttles.holds_back(work.run_id, work.pool, work.namespace, work.group):
+            return None  # more workers would not start it
+        if not (work.was_queued or is_throttled):
             return work.ready_ms
         self.turns[work.run_id] = self.earlier_turns.get(work.run_id, now_ms)
         return max(work.ready_ms, self.turns[work.run_id])

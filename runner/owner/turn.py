@@ -21,11 +21,12 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     ClaimOp,
     CloseOp,
     FenceOp,
+    FollowEdit,
     RecordRollback,
     SetDeadlines,
 )
-from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, RewindClock, SetFrozen
-from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Overdue, SkipReplaced
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, RewindClock, SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise, Overdue, SkipReplaced
 from fencepost.runner.checkpoint.records import AttemptState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.alerts.notifications import Draft
@@ -121,6 +122,8 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         submitted=immediate_jobs_among(changes),
         waits=owned.waits,
         set_aside=owned.set_aside,
+        groups=owned.groups,
+        rate_clock=owned.rate_clock,
         scopes=owned.scopes,
         contact_of=owned.workers.get,
         permits=tuple(each.op.binding.run_id for each in entries if type(each.op) is AdmitOp) if reported else (),
@@ -179,7 +182,7 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
         workers.evict_gone(view.by_worker.keys(), served_s, timing.contact_s)
     owned.scan_cursors, owned.delivery_cursor = view.scan_cursors, view.delivery_cursor
     owned.notification_cursors = view.notification_cursors
-    owned.next_job_ms = view.jobs.next_ms
+    owned.next_job_ms, owned.rate_opens_ms = view.jobs.next_ms, view.rate_opens_ms
     if view.expired is not None:
         owned.retention.record_scan(view.expired, owned.served.served_s)
     if owned.winding_down:
@@ -329,7 +332,8 @@ def _must_wait(edit: Op, batch: TurnBatch, view: TurnView) -> bool:
 
 
 def _complete_permit(op: AdmitOp, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
-    """Add what the other workers' polls show. The requesting worker may run older code than they do."""
+    """Add its rates, and what the other workers' polls show. The requesting worker may run older code than they do."""
+    op = owned.rate_clock.counted(op, view.throttles)
     if op.binding.run_id in view.not_idempotent:
         op = structs.replace(op, idempotent=False)
     return _with_signs_of_life(op, view, owned, timing)
@@ -454,6 +458,8 @@ def _owner_ops(
             yield SkipReplaced(MAX_REPLACED)
     if served_s >= owned.prune_keys_at_s:
         yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS, owned.may_prune)
+    if view.forget_permits is not None:
+        yield view.forget_permits
     if may_start:
         yield from _claim_ready(batch, view, owned, planned, context, starts_jobs=plans)
     if owned.may_prune:
@@ -502,7 +508,7 @@ def _claim_costs(view: TurnView) -> Counter[str]:
     scopes = Counter((run.namespace, run.pool) for run in view.claimable if run.lane == Lane.SCHEDULE)
     for (namespace, pool), ready in scopes.items():
         if pool in view.pools:
-            costs[namespace] += min(ready, max(view.pools[pool].limit - view.pools[pool].held, 0)) // 2
+            costs[namespace] += min(ready, max(view.pools[pool].free, 0)) // 2
     return costs
 
 
@@ -517,7 +523,7 @@ def _claim_ready(
 ) -> list[ClaimOp]:
     """Return claims for existing, just planned and submitted runs; record them and the namespaces left waiting in `batch`.
 
-    Quarantined claims are left out, as are runs that must first move to their task's pool.
+    Quarantined and `_outdated` claims are left out, as are runs that must first move to their task's pool.
     The limit is the budget that planning left, but at least half of it.
     """
     if not (planned or view.claimable or view.jobs.claimable or view.submitted):
@@ -527,10 +533,12 @@ def _claim_ready(
     created += view.jobs.claimable if starts_jobs else ()
     submitted = view.submitted if starts_jobs else ()
     pool_of = owned.workers.reported_settings.pools_at(served_s)
+    stale_pools, stale_runs = _outdated(batch.items, view)
     offered = [
         one
         for one in (*view.claimable, *created, *submitted)
         if not owned.quarantine.contains(claim_key(one), served_s) and not pool_of(one.needs, one.pool, one.namespace)
+        if one.exempt or (one.pool not in stale_pools and one.run_id not in stale_runs)
     ]
     if not offered:
         return []
@@ -545,6 +553,7 @@ def _claim_ready(
         limit=limit,
         overtakers=owned.overtakers,
         requesters=batch.requesters,
+        ungrouped_turns=owned.groups.ungrouped_turns,
     )
     predict_offers(owned, offered, batch.claimed, view.pools)
     batch.unpaced = with_unusable_slots(view.paced, created, len(batch.claimed))
@@ -552,3 +561,17 @@ def _claim_ready(
         taken = {each.op.run_id for each in batch.claimed}
         batch.unclaimed = {one.namespace for one in offered if one.run_id not in taken}
     return [each.op for each in batch.claimed]
+
+
+def _outdated(items: Iterable[BatchItem], view: TurnView) -> tuple[set[str], set[str]]:
+    """Return the pools whose throttle the batch changes, and the IDs of the runs that it may give another pool or group.
+
+    Their claims would be decided by limits that no longer apply, and the checkpoint would not deny them.
+    """
+    pools, run_ids = set[str](), set[str]()
+    for op in (item.op for item in items):
+        if type(op) is Apply:
+            pools.update(each.name for each in op.pools if (each.throttle or None) != view.throttles.get(each.name))
+        elif type(op) is FollowEdit or (type(op) is Rerun and op.current):
+            run_ids.add(op.run_id)
+    return pools, run_ids

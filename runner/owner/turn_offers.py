@@ -48,7 +48,14 @@ def predict_offers(
         capacity = WorkerCapacity(contact, ahead + book.wanted[worker])
         # A copy, because a prediction must not use up the jobs' turn.
         overtakers = {group: set(schedules) for group, schedules in owned.overtakers.items()}
-        predicted = assign_runs(candidates, [capacity], open_pools, last_claims, overtakers=overtakers)
+        predicted = assign_runs(
+            candidates,
+            [capacity],
+            open_pools,
+            last_claims,
+            overtakers=overtakers,
+            ungrouped_turns=owned.groups.ungrouped_turns,
+        )
         book.put(worker, [each.op.run_id for each in predicted[ahead:]], owned.served.served_s)
 
 

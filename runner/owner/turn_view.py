@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.runs.write_run import history_of
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
-from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp, RouteRun
+from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ForgetPermits, ReportOp, RouteRun
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import RequireByTask
@@ -31,20 +31,25 @@ from fencepost.runner.checkpoint.tables.runs.claimable import (
 )
 from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.runs.set_aside import SetAside
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
 from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.webhooks.deliverable import EndpointKey, find_deliverable
 from fencepost.runner.owner.excused_waits import Waits, WaitSweep, shortened_deadlines_ms
+from fencepost.runner.owner.group_queues import GroupQueues
+from fencepost.runner.owner.group_scan import GroupScan
 from fencepost.runner.owner.local_times import with_offset
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
+from fencepost.runner.owner.rate_clock import RateClock
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.run_router import RunRouter
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.owner.task_settings import newly_required, runs_under
 from fencepost.runner.planning.late_starts import for_planning
 from fencepost.runner.ports import CheckpointCache
+from fencepost.runner.schedule_spec import Throttle
 from fencepost.runner.workers.assignment import (
     WorkerCapacity,
     predict_job_runs,
@@ -53,7 +58,13 @@ from fencepost.runner.workers.assignment import (
 )
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.capacity_sample import CapacitySample
-from fencepost.runner.workers.claim_filters import ClaimFilter, delivery_filter, notification_filters, run_filters
+from fencepost.runner.workers.claim_filters import (
+    ClaimFilter,
+    delivery_filter,
+    group_filters,
+    notification_filters,
+    run_filters,
+)
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.finishing import finishing_attempts, pools_without
 from fencepost.runner.workers.fleet import Fleet
@@ -108,7 +119,8 @@ class TurnQuery(Struct, frozen=True):
         submitted: queued submissions of jobs that can be claimed in the same command.
         clocks_ms: the median clock, if it is behind `now_ms`. Runs that are due later are not claimed.
         survey: set if its next slice is due, which the read then counts.
-        set_aside: the work that cannot start, which the read updates. Likewise `scopes`, `waits` and `router`.
+        set_aside: the work that cannot start, which the read updates. Likewise `groups`, `rate_clock`, `scopes`, `waits`
+            and `router`.
         contact_of: returns a worker's latest poll.
         permits: the runs of queued permit requests, unless no worker has reported a setting.
     """
@@ -143,6 +155,8 @@ class TurnQuery(Struct, frozen=True):
     paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
     due_by_need: DueByNeed = lambda _: ()
     set_aside: SetAside = field(default_factory=SetAside)
+    groups: GroupQueues = field(default_factory=GroupQueues)
+    rate_clock: RateClock = field(default_factory=RateClock)
     scopes: KnownScopes = field(default_factory=KnownScopes)
     waits: WaitSweep = field(default_factory=WaitSweep)
     contact_of: Callable[[str], Contact | None] = lambda _: None
@@ -195,6 +209,8 @@ class TurnView(Struct, frozen=True):
         planning_rows: by ID, those of `schedules` and `edited` that `for_planning` replaces.
         capacities: enough of the available workers for this turn's claims.
         passing: the IDs of the `schedules` that pass a burst, because a worker is idle for them.
+        throttles: of the pools that have one.
+        rate_opens_ms: when the first pool whose rate is used up allows another claim, by the rate clock.
     """
 
     head: Head
@@ -226,6 +242,9 @@ class TurnView(Struct, frozen=True):
     deadlines_ms: dict[str, int] = field(default_factory=dict)
     passing: frozenset[str] = frozenset()
     planning_rows: dict[str, Schedule] = field(default_factory=dict)
+    throttles: Mapping[str, Throttle] = field(default_factory=dict)
+    rate_opens_ms: int | None = None
+    forget_permits: ForgetPermits | None = None
 
     def for_planning(self, row: Schedule) -> Schedule:
         return self.planning_rows.get(row.schedule_id, row)
@@ -245,16 +264,14 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     with_reserve = _sample_workers(db, query, by_worker, with_reserve=True) if notifying else _NO_WORKERS
     # Claims of notifications precede the reports.
     finishing = finishing_attempts(query.successes, by_worker) if workers.first and not notifying else {}
-    pools = memory.pools(db) if workers.first or notifying else {}
-    if finishing:
-        pools = pools_without(finishing.values(), pools)
-    query.set_aside.refresh(db, query.now_ms, query.clocks_ms)
+    throttles, can_claim = _refresh_queues(db, query), bool(workers.first or notifying)
+    pools, rate_opens_ms = _read_pools(db, memory, finishing.values(), throttles) if can_claim else ({}, None)
     planned = query.scopes.read(db, query.now_ms) if workers.first else frozenset()
     running = representative_attempts(by_worker, finishing, query.contact_of)
     demand = cache(partial(slot_demand, planned, running, query.contact_of)) if len(planned) > 1 else _no_competition
     history = partial(_history, db, query, by_worker)
     takers = _NO_WORKERS if head.frozen else workers
-    found, scan_cursors, delivery_cursor = _find_work(db, query, takers, pools, demand, history)
+    found, scan_cursors, delivery_cursor = _find_work(db, query, takers, pools, demand, history, throttles)
     notifications, notification_cursors = _find_notifications(db, query, with_reserve, pools, history)
     claimable = _merge_scans(notifications, found)
     permitted = [run for run_id in query.permits if (run := memory.run(db, run_id)) is not None]
@@ -264,9 +281,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     resuming_ids = coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)
     edited = schedule_lists.by_name(db, sorted(query.edited)) if query.edited else {}
     due_jobs, submitted = _find_jobs(db, query, memory, slots, head), _predict_submitted(db, query, slots, head)
-    claims = min(
-        len(claimable) + len(query.schedules) + len(passing) + len(due_jobs.claimable) + len(submitted), query.budget
-    )
+    claims = min(query.budget, sum(map(len, (claimable, query.schedules, passing, due_jobs.claimable, submitted))))
     return TurnView(
         head=head,
         edited=edited,
@@ -297,7 +312,28 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         not_idempotent=frozenset(run.run_id for run in runs_under(NOT_IDEMPOTENT, permitted, query.is_reported)),
         deadlines_ms=_excuse_waits(db, query, memory, head),
         expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
+        throttles=throttles.by_pool,
+        rate_opens_ms=rate_opens_ms,
+        forget_permits=query.rate_clock.forgetting(db, head, throttles.by_pool),
     )
+
+
+def _refresh_queues(db: sqlite3.Connection, query: TurnQuery) -> Throttles:
+    """Update what scans pass over, and return the limits that apply to this turn."""
+    throttles = query.rate_clock.throttles(db)
+    query.set_aside.refresh(db, query.now_ms, query.clocks_ms)
+    query.groups.refresh(db, query.now_ms, throttles.clock_ms)
+    return throttles
+
+
+def _read_pools(
+    db: sqlite3.Connection, memory: CheckpointCache, finishing: Collection[Attempt], throttles: Throttles
+) -> tuple[dict[str, Pool], int | None]:
+    """Return the values of `TurnView.pools` and `TurnView.rate_opens_ms`."""
+    pools = pools_without(finishing, memory.pools(db)) if finishing else memory.pools(db)
+    rooms = {name: throttles.of_pool(name) for name, each in throttles.by_pool.items() if each.rate}
+    pools.update((name, replace(pools[name], permits=room.free)) for name, room in rooms.items())
+    return pools, min((room.opens_ms for room in rooms.values() if room.opens_ms is not None), default=None)
 
 
 def _planning_rows(db: sqlite3.Connection, rows: Iterable[Schedule]) -> dict[str, Schedule]:
@@ -404,6 +440,7 @@ def _find_work(
     pools: Mapping[str, Pool],
     demand: Callable[[], SlotDemand],
     history: Callable[[], AttemptHistory],
+    throttles: Throttles,
 ) -> tuple[list[Claimable], Mapping[Kind, ScanCursor], EndpointKey | None]:
     """Return the ready runs of schedules and jobs for which these workers have a slot, and the next cursors."""
     if not (capacities := workers.first) or not (waiting := queries.waiting_pools(db)):
@@ -419,6 +456,9 @@ def _find_work(
         found += ready
     hooks = delivery_filter(capacities, pools)
     deliveries, after = find_deliverable(scan, wanted(hooks), query.delivery_cursor, hooks.by_pool)
+    if query.groups.lots:
+        groups = GroupScan(scan, query.groups, throttles, query.clocks_ms)
+        found += (run for runs in group_filters(capacities, pools) for run in groups.find(wanted(runs), pools))
     return found + deliveries, scan_cursors, after
 
 

@@ -14,13 +14,14 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
+from fencepost.runner.checkpoint.tables.runs.grouped import GroupKey
 from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import ScheduleSpec, at_times
 from fencepost.runner.workers.contact import AttemptKey, Contact
-from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
+from fencepost.runner.workers.run_order import GroupRotation, NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_fit import accepts_arguments
 from fencepost.worker.protocol import Target, TaskTarget
@@ -73,10 +74,11 @@ class WorkerCapacity:
 
 
 class Assignment(Struct, frozen=True, gc=False):
-    """A claim to propose, and the namespace that it counts against."""
+    """A claim to propose, and the namespace and group whose turn it uses."""
 
     namespace: str
     op: ClaimOp
+    group: GroupKey | None = None
 
 
 def worker_capacity(
@@ -151,8 +153,8 @@ def predict_new_runs(
     predicted = []
     for op in planned:
         row = schedules[op.schedule_id]
-        if row.spec.is_delivery:
-            continue  # the next turn checks the endpoint's concurrency limit
+        if not _is_claimable_when_stored(row.spec):
+            continue
         if op.moved:
             continue  # the next turn reads its moved time
         if op.after_ms != row.watermark_ms:
@@ -187,7 +189,7 @@ def predict_job_runs(
     predicted = []
     for row in jobs:
         spec, at_ms = row.spec, row.watermark_ms
-        if spec.is_delivery or at_times(spec.trigger) != (at_ms,):
+        if not _is_claimable_when_stored(spec) or at_times(spec.trigger) != (at_ms,):
             continue  # a rescheduled job's ID is older than its place in the queue
         if (target := target_of(row.schedule_id, row.digest)) is not None and not _has_nested_arguments(target):
             new_run_id = run_id(cluster_id, row.schedule_id, format_timestamp(at_ms), at_ms)
@@ -204,8 +206,13 @@ def predict_submitted_runs(submitted: Iterable[SubmitJob], cluster_id: str, now_
 
 
 def immediate_jobs_among(ops: Iterable[Op]) -> tuple[SubmitJob, ...]:
-    """Return the submissions that create a run at once, except deliveries, whose endpoint limit the next turn checks."""
-    return tuple(op for op in ops if type(op) is SubmitJob and op.delay_ms == 0 and not op.spec.is_delivery)
+    """Return the submissions that create a run at once, which the same command can claim."""
+    return tuple(op for op in ops if type(op) is SubmitJob and op.delay_ms == 0 and _is_claimable_when_stored(op.spec))
+
+
+def _is_claimable_when_stored(spec: ScheduleSpec) -> bool:
+    """Only a scan checks the limits of an endpoint or a group, so such a run waits for the next turn."""
+    return spec.group is UNSET and not spec.is_delivery
 
 
 def _has_nested_arguments(target: Target) -> bool:
@@ -223,12 +230,13 @@ def assign_runs(
     limit: int | None = None,
     overtakers: Overtakers | None = None,
     requesters: Mapping[str, str] | None = None,
+    ungrouped_turns: Mapping[str, int] = frozendict(),
 ) -> list[Assignment]:
     """Assign runs, round-robin by namespace, to the eligible workers with the most free slots.
 
-    Notifications go before all other runs. `NamespaceQueue` orders each namespace's runs. The namespace with the oldest last claim starts, with ties going to the
-    oldest run. The last free slot is reserved for a namespace that has none (`fencepost.runner.workers.sharing`). The
-    checkpoint validates every claim again, so these checks only avoid wasted proposals.
+    Notifications go first, and `run_order` orders each namespace's runs. The namespace with the oldest last claim starts,
+    with ties going to the oldest run. The last free slot is reserved for a namespace that has none (`sharing`).
+    The checkpoint validates every claim again, except against rates and the limits of groups.
 
     Args:
         claimable: in any order.
@@ -237,11 +245,12 @@ def assign_runs(
         limit: the maximum number of claims, if any.
         overtakers: the state of the jobs' turns, which this updates.
         requesters: by run ID, a worker that has reserved the run as an offer. It is preferred if it has a slot.
+        ungrouped_turns: by namespace, the `GroupTurn.turn` of its runs without a group.
     """
     remaining = [each.copy() for each in capacities]
     workers, pool_capacity = WorkerSlotHolders(demand), pool_slots(pools, demand)
     assignments: list[Assignment] = []
-    sending = Counter[tuple[str, str | None]]()
+    sending, starting = Counter[tuple[str, str | None]](), Counter[GroupKey | None]()
 
     def assign(run: Claimable) -> bool:
         pool = None if run.exempt else pool_capacity.get(run.pool)
@@ -249,22 +258,26 @@ def assign_runs(
             return False
         if run.endpoint_slots is not None and sending[run.namespace, run.endpoint] >= run.endpoint_slots:
             return False
+        group = None if run.group is None else run.group.key
+        if run.group is not None and starting[group] >= run.group.slots:
+            return False
         requester = requesters.get(run.run_id) if requesters and run.attempt == 1 else None
         if (chosen := _choose_preferring(requester, run, remaining, workers)) is None:
             return False
         chosen.occupy_slot(run.kind, run.pool, exempt=run.exempt)
         chosen.has_new_suspect |= run.is_suspect
         sending[run.namespace, run.endpoint] += 1
+        starting[group] += 1
         if pool is not None:
             workers.holders_for(chosen.contact, run.kind, run.pool).take(run.namespace)
             pool.take(run.namespace)
-        assignments.append(Assignment(run.namespace, _claim_op(run, chosen.contact)))
+        assignments.append(Assignment(run.namespace, _claim_op(run, chosen.contact), group))
         return True
 
     oldest_first = sorted(claimable, key=lambda run: run.run_id)
     for notifying in (True, False):
         runs = (run for run in oldest_first if (run.lane == Lane.NOTIFICATION) is notifying)
-        rotation = _namespace_queues(runs, last_claims, {} if overtakers is None else overtakers)
+        rotation = _namespace_queues(runs, last_claims, {} if overtakers is None else overtakers, ungrouped_turns)
         while rotation and len(assignments) != limit and (notifying or any(each.free > 0 for each in remaining)):
             queue = rotation.popleft()
             # Runs that do not fit are dropped, because capacity only shrinks within a turn.
@@ -319,14 +332,22 @@ def _choose_worker(
 
 
 def _namespace_queues(
-    oldest_first: Iterable[Claimable], last_claims: Mapping[str, int], overtakers: Overtakers
-) -> deque[NamespaceQueue]:
+    oldest_first: Iterable[Claimable],
+    last_claims: Mapping[str, int],
+    overtakers: Overtakers,
+    ungrouped_turns: Mapping[str, int],
+) -> deque[NamespaceQueue | GroupRotation]:
     """Return the runs of each namespace, in the order in which the namespaces take turns."""
     waiting: dict[str, list[Claimable]] = {}
     for run in oldest_first:
         waiting.setdefault(run.namespace, []).append(run)
     names = sorted(waiting, key=lambda name: last_claims.get(name, 0))
-    return deque(NamespaceQueue(waiting[name], overtakers) for name in names)
+    return deque(
+        GroupRotation(waiting[name], overtakers, ungrouped_turns.get(name, 0))
+        if any(run.group for run in waiting[name])
+        else NamespaceQueue(waiting[name], overtakers)
+        for name in names
+    )
 
 
 def can_run(contact: Contact, candidate: Claimable) -> bool:

@@ -43,9 +43,19 @@ def run_filters(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool])
     One scan normally covers all kinds. If a worker has per-kind limits, each kind is scanned separately, so that one
     kind's backlog cannot hide another's runs.
     """
-    if any(each.occupied is not None and each.occupied.slot_limits.kinds for each in capacities):
+    if _has_kind_limits(capacities):
         return {kind: _build_filter((kind,), capacities, pools) for kind in _RUNS}
     return {"command": _build_filter(_RUNS, capacities, pools)}
+
+
+def group_filters(capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> list[ClaimFilter]:
+    """Return the filters for runs that name a group, like `run_filters`, but including webhooks."""
+    scans = [(kind,) for kind in TARGET_KINDS] if _has_kind_limits(capacities) else [tuple(TARGET_KINDS)]
+    return [_build_filter(kinds, capacities, pools) for kinds in scans]
+
+
+def _has_kind_limits(capacities: Iterable[WorkerCapacity]) -> bool:
+    return any(each.occupied is not None and each.occupied.slot_limits.kinds for each in capacities)
 
 
 def notification_filters(
@@ -62,7 +72,7 @@ def _build_filter(
     kinds: Collection[Kind], capacities: Iterable[WorkerCapacity], pools: Mapping[str, Pool], *, exempt: bool = False
 ) -> ClaimFilter:
     """Combine the workers' scopes, capabilities and free slots for `kinds`, leaving out full pools."""
-    open_pools = {name for name, pool in pools.items() if exempt or pool.held < pool.limit}
+    open_pools = {name for name, pool in pools.items() if exempt or pool.free > 0}
     served: dict[str, frozenset[str] | None] = {}
     by_pool: dict[str, int] = {}
     capabilities = set[str]()

@@ -1,7 +1,7 @@
 """The order in which one namespace's ready runs are offered to workers."""
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from fencepost.runner.checkpoint.tables.runs.claimable import Claimable
 from fencepost.runner.checkpoint.tables.schema import Lane
@@ -24,7 +24,7 @@ class NamespaceQueue:
         self._scheduled, self._jobs = deque[Claimable](), deque[Claimable]()
         for run in runs:
             (self._jobs if run.lane == Lane.JOB else self._scheduled).append(run)
-        self._job_groups = {(job.namespace, job.pool, job.needs) for job in self._jobs}
+        self._job_queues = {(job.namespace, job.pool, job.needs) for job in self._jobs}
         self._overtakers = overtakers
 
     def pop(self) -> Claimable | None:
@@ -33,11 +33,40 @@ class NamespaceQueue:
         return self._scheduled.popleft() if self._scheduled else None
 
     def record_claim(self, run: Claimable) -> None:
-        for group in self._job_groups:
+        for queue in self._job_queues:
             if run.lane == Lane.JOB:
-                self._overtakers.pop(group, None)
+                self._overtakers.pop(queue, None)
             elif self._jobs:
-                self._overtakers.setdefault(group, set()).add(run.schedule_id)
+                self._overtakers.setdefault(queue, set()).add(run.schedule_id)
 
     def _has_overtaken(self, run: Claimable) -> bool:
-        return any(run.schedule_id in self._overtakers.get(group, ()) for group in self._job_groups)
+        return any(run.schedule_id in self._overtakers.get(queue, ()) for queue in self._job_queues)
+
+
+class GroupRotation:
+    """A namespace's ready runs, whose groups take turns. The runs without a group count as one group."""
+
+    def __init__(self, runs: Sequence[Claimable], overtakers: Overtakers, ungrouped_turn: int) -> None:
+        """The first two arguments are those of `NamespaceQueue`."""
+        self._ungrouped = NamespaceQueue((run for run in runs if run.group is None), overtakers)
+        places = {(run.group.turn, run.group.position): run for run in runs if run.group is not None}
+        self._by_turn: dict[int, deque[Claimable]] = {}
+        for place in sorted(places):
+            self._by_turn.setdefault(place[0], deque()).append(places[place])
+        self._turns = deque(sorted((ungrouped_turn, *self._by_turn)))
+
+    def pop(self) -> Claimable | None:
+        """Return the next run of the group whose turn it is. The turn ends with a claim, or with its last run."""
+        while self._turns:
+            runs = self._by_turn.get(self._turns[0])
+            if runs:
+                return runs.popleft()
+            if runs is None and (run := self._ungrouped.pop()) is not None:
+                return run
+            self._turns.popleft()
+        return None
+
+    def record_claim(self, run: Claimable) -> None:
+        self._turns.rotate(-1)
+        if run.group is None:
+            self._ungrouped.record_claim(run)

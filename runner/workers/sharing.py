@@ -111,21 +111,25 @@ class SlotHolders:
 
 
 class PoolSlots:
-    """A pool's free slot count during one turn, and the namespaces that compete for its last slot."""
+    """A pool's free slots and permits during one turn, and the namespaces that compete for its last slot."""
 
-    __slots__ = ("_free", "_holders")
+    __slots__ = ("_free", "_holders", "_permits")
 
-    def __init__(self, free: int, holders: SlotHolders) -> None:
-        self._free = free
+    def __init__(self, pool: Pool, holders: SlotHolders) -> None:
+        self._free = pool.limit - pool.held
+        self._permits = self._free if pool.permits is None else pool.permits
         self._holders = holders
 
     def has_slot_for(self, namespace: str) -> bool:
-        """Whether a slot is free and not reserved for another namespace."""
+        """Whether a slot is free, within the pool's rate, and not reserved for another namespace."""
+        if self._permits <= 0:
+            return False
         return self._free > 1 or (self._free == 1 and self._holders.may_take_last(namespace))
 
     def take(self, namespace: str) -> None:
         """Decrement the free slot count, and record that the namespace holds a slot."""
         self._free -= 1
+        self._permits -= 1
         self._holders.take(namespace)
 
 
@@ -135,7 +139,7 @@ def pool_slots(pools: Mapping[str, Pool], demand: SlotDemand) -> dict[str, PoolS
     for (pool, _), namespaces in demand.planned.items():
         competing.setdefault(pool, set()).update(namespaces)
     return {
-        name: PoolSlots(pool.limit - pool.held, SlotHolders(demand.in_pools.get(name, ()), competing.get(name, ())))
+        name: PoolSlots(pool, SlotHolders(demand.in_pools.get(name, ()), competing.get(name, ())))
         for name, pool in pools.items()
     }
 

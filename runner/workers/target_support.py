@@ -178,7 +178,7 @@ class FreeWorkers:
     def audience(self, causes: Causes) -> Hashable:
         """Return what the workers accept of the causes' tasks and kinds, and which of the awaited workers are free."""
         accepted = frozenset(
-            (needs, contact.tasks.get(needs), contact.users, contact.extensions)
+            (kind, needs, contact.tasks.get(needs), contact.users, contact.extensions)
             for contact, kinds in self._sample
             for kind in kinds
             for needs in causes.needs.intersection(contact.capabilities(kind))

@@ -55,6 +55,7 @@ TABLES = {
         "max_concurrent": Key("3"),
         "queue_limit": Key("20"),
         "pool": Key('"reports"', "pool", "#pool"),
+        "group": Key('"org-7"', "group", "../jobs/limit-concurrency.md#groups"),
         "on_unknown": Key('"prove"', "Unknown run", "#on_unknown"),
         "retry": Key("{ attempts = 3 }", "retry policy", "#retry"),
         "retention": Key('"90d"'),
@@ -163,6 +164,12 @@ TABLES = {
     "PoolBody": {
         "name": Key('"reports"'),
         "limit": Key("4"),
+        "rate": Key('"600/m"', "any window", "../jobs/limit-concurrency.md#rates"),
+        "per_group": Key("{ limit = 1 }", "each group", "#poolper_group"),
+    },
+    "PerGroupBody": {
+        "limit": Key("1", "concurrent attempts", "../jobs/limit-concurrency.md#one-running-job-per-key"),
+        "rate": Key('"2/s"'),
     },
     "CalendarForm": {
         "name": Key('"de"'),

@@ -138,7 +138,7 @@ def test_the_command_check_detects_each_kind_of_change(changed, gated, violation
         ("CREATE INDEX extra ON runs (reason)", None),
         ("ALTER TABLE runs ADD COLUMN nice INTEGER DEFAULT 0", "must be nullable"),
         ("ALTER TABLE runs RENAME COLUMN backoff_ms TO delay_ms", "existing columns changed"),
-        ("DROP INDEX runs_to_send", "changed or removed"),
+        ("DROP INDEX runs_in_line", "changed or removed"),
         ("CREATE UNIQUE INDEX extra ON runs (reason)", "cannot gain"),
         ("CREATE TRIGGER extra AFTER INSERT ON runs BEGIN SELECT 1; END", "cannot gain"),
     ],

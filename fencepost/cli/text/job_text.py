@@ -103,6 +103,7 @@ def job_fields(job: JobForm) -> list[output.Part]:
     if values.pop("required_by_default"):
         values["required"] = "yes, by default"
     values["required_within_s"] = job.required_within_s or None
+    values["group"] = job.group or None
     values["idempotent"] = None if job.idempotent is UNSET else describe_idempotent(idempotent=job.idempotent)
     if job.resolution:
         values |= {"resolution": job.resolution.summary, "because": job.resolution.because}

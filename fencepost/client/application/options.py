@@ -19,6 +19,7 @@ class WebhookOptions(TypedDict, total=False):
     deadline: Duration | None
     retry: Mapping[str, object] | None
     pool: str | None
+    group: str | None
     retention: Duration | None
     required: bool | None
     required_within: Duration | None

@@ -42,6 +42,7 @@ class ScheduleOptions(TypedDict, total=False):
     max_concurrent: int | None
     queue_limit: int | None
     pool: str | None
+    group: str | None
     on_unknown: Literal["hold", "prove", "release"] | None
     retry: Mapping[str, object] | None
     deadline: Duration | None

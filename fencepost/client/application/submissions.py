@@ -30,16 +30,18 @@ MAX_BATCH_BYTES: Final = MAX_BODY_BYTES // 2
 
 @dataclass(frozen=True, slots=True)
 class NewJob:
-    """A job for `Client.submit_many` that has its own time, or names its task. The fields are those of `Client.submit`.
+    """A job for `Client.submit_many` that has its own time or group, or names its task. The fields are those of `Client.submit`.
 
     Attributes:
         delay: replaces the batch's `delay` and `at`, as does `at`.
+        group: replaces the batch's.
     """
 
     task: TaskCall | str
     args: Mapping[str, object] | None = field(default=None, repr=False)
     delay: Duration | None = None
     at: datetime | None = None
+    group: str | None = None
 
 
 class TaskJob(NamedTuple):
@@ -63,7 +65,7 @@ def job_body(name: JobName, target: Mapping[str, object], options: WebhookOption
         **target,
         "namespace": name.namespace,
         "id": name.id,
-        **{option: options.get(option) for option in ("retry", "pool", "required", "idempotent")},
+        **{option: options.get(option) for option in ("retry", "pool", "group", "required", "idempotent")},
         "at": to_timestamp("at", options.get("at")),
         "delay_ms": to_whole_units("delay", options.get("delay"), per_second=1_000),
         "deadline_s": to_whole_units("deadline", options.get("deadline")),

@@ -104,7 +104,7 @@ def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
     if shift := schedule.shift:
         further = f", and then {shift.days} more" if shift.days else ""
         yield "Shift", f"to the {shift.to} business day{further}", False
-    yield "Pool", schedule.pool, False
+    yield "Pool", f"{schedule.pool}, in group {schedule.group}" if schedule.group else schedule.pool, False
     yield "Retention", duration(schedule.retention_s), False
 
 

@@ -109,7 +109,7 @@ def run(
     require_sqlite()
     refuse_outdated_hold(os.environ)  # the voter would too, but only after the worker has opened its ledger
     first_load = _preload_at_start(file, data, modules, is_dev=live)
-    folder = _prepare_folder(file, data)
+    folder = _prepare_folder(file, data, is_dev=live)
     stop = _StopRequest()
     stopping = stop.stopping
     terminal = DevTerminal(folder / "worker.log", write, stopping)
@@ -231,11 +231,11 @@ def _folder_of(file: Path | None, data: Path | None) -> Path:
     return (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
 
 
-def _prepare_folder(file: Path | None, data: Path | None) -> Path:
+def _prepare_folder(file: Path | None, data: Path | None, *, is_dev: bool = False) -> Path:
     """Return the cluster folder, after creating it if necessary and making it private."""
     folder = _folder_of(file, data)
     if is_new := not (folder / "operator.toml").exists():
-        _create_cluster_folder(folder)
+        _create_cluster_folder(folder, is_dev=is_dev)
     _make_private(folder)
     if is_new or data is None:
         with suppress(OSError), (folder / ".gitignore").open("x") as ignored:
@@ -270,7 +270,7 @@ def _quorum_wait_message(folder: Path) -> str:
     return f"{', '.join(local)} has no quorum and is waiting for {' and '.join(remote)} on other hosts"
 
 
-def _create_cluster_folder(folder: Path) -> None:
+def _create_cluster_folder(folder: Path, *, is_dev: bool = False) -> None:
     """Initialize a cluster of one voter and one worker on free ports, with webhooks to loopback allowed."""
     layout = Layout(
         cluster_id=str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
@@ -279,6 +279,7 @@ def _create_cluster_folder(folder: Path) -> None:
         base_port=_free_base_port(),
         hosts={},
         webhooks_to_loopback=True,
+        serves_all_pools=is_dev,  # under `up`, a pool may keep its jobs on another host
         name=display_name(folder.parent.name),
     )
     init.create(folder, layout, secrets.token_hex)

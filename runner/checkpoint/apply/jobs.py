@@ -145,6 +145,8 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
         settings["idempotent"] = spec.idempotent
     if spec.required_within_s:
         settings["required_within_s"] = spec.required_within_s
+    if spec.group:
+        settings["group"] = spec.group
     return settings
 
 

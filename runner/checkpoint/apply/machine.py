@@ -46,6 +46,7 @@ from fencepost.runner.checkpoint.apply.runs import (
     drain,
     materialise,
     prune,
+    rates,
     reports,
     run_limit,
 )
@@ -62,6 +63,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     CloseOp,
     FenceOp,
     FollowEdit,
+    ForgetPermits,
     LoseOp,
     RecordRollback,
     ReportOp,
@@ -435,6 +437,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     CloseOp: cancel.expire_run,
     SetDeadlines: cancel.set_deadlines,
     ForgetOperations: idempotency.prune_results,
+    ForgetPermits: rates.forget_permits,
     ClaimOp: admission.claim,
     AdmitOp: admission.admit,
     FenceOp: admission.fence,

@@ -67,6 +67,7 @@ Op = (
     | attempt_ops.SetDeadlines
     | attempt_ops.FollowEdit
     | attempt_ops.RouteRun
+    | attempt_ops.ForgetPermits
     | attempt_ops.RecordRollback
     | management_ops.ForgetOperations
     | management_ops.Note

@@ -48,6 +48,14 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     utc_offset_s: int | UnsetType = UNSET
 
 
+class CountedPermit(Struct, frozen=True, gc=False):
+    """The rates that a new permit counts toward: its pool's, and that of its run's group."""
+
+    rate_clock_ms: int
+    for_pool: bool
+    for_group: bool
+
+
 class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     """Grant the one permit of an attempt to exactly the stored claim and one reservation.
 
@@ -58,6 +66,7 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
             worker has yet to report it.
         idempotent: what the task declares in the worker's code, or `false` if any worker has reported that. Only
             `false` has an effect.
+        counted: added by the owner if the pool has a rate.
     """
 
     worker: str
@@ -67,6 +76,23 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     namespaces: tuple[str, ...] | None = None
     earlier: Literal["running", "unreported"] | UnsetType = UNSET
     idempotent: bool | UnsetType = UNSET
+    counted: CountedPermit | UnsetType = UNSET
+
+
+class ExpiredPermits(Struct, frozen=True):
+    """The permits up to a time of the rate clock that were counted for a pool, or for its groups."""
+
+    pool: str
+    of_groups: bool
+    until_ms: int
+
+
+class ForgetPermits(Struct, frozen=True, tag="forget_permits"):
+    """Store the rate clock, and delete up to `limit` permits of each item of `expired`."""
+
+    rate_clock_ms: int
+    expired: tuple[ExpiredPermits, ...]
+    limit: int
 
 
 class FenceOp(Struct, frozen=True, tag="fence"):

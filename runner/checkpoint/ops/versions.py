@@ -6,10 +6,10 @@ from typing import Final
 from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
-from fencepost.runner.checkpoint.ops.attempt_ops import RouteRun, SetDeadlines
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ForgetPermits, RouteRun, SetDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, Review, SetEnabled
-from fencepost.runner.schedule_spec import CatchUp, Missed, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import CatchUp, Missed, PoolSpec, Retry, ScheduleSpec
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
@@ -24,6 +24,10 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Materialise, "last_deadline_ms"): Feature.LATE_STARTS,
     SetDeadlines: Feature.LATE_STARTS,
     (Review, "cutovers"): Feature.CUTOVERS,
+    (ScheduleSpec, "group"): Feature.GROUPS,
+    (PoolSpec, "throttle"): Feature.GROUPS,
+    (AdmitOp, "counted"): Feature.GROUPS,
+    ForgetPermits: Feature.GROUPS,
 }
 """The feature that introduced each struct or field after `LOWEST_RUNNING_VERSION`. A field counts only when it is set."""
 REASONS_SINCE: Final[Mapping[str, Feature]] = {}

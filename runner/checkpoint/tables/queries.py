@@ -45,6 +45,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     SENDING,
     WATCHES_CLUSTER,
 )
+from fencepost.runner.schedule_spec import PoolSpec, Throttle
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of, target_digest
 
@@ -68,14 +69,14 @@ Condition = tuple[object, ...]
 """An SQL fragment followed by its parameters."""
 
 _result_decoder = msgspec.msgpack.Decoder(OpResult)
+_throttle_decoder = msgspec.json.Decoder(Throttle)
 
 
 def head(db: sqlite3.Connection) -> Head:
     """Read the checkpoint's head: cluster identity, owner, epoch, revision, time and freeze state."""
-    cluster_id, generation, epoch, owner, revision, now_ms, token_counter, *rest = db.execute(_HEAD).fetchone()
-    frozen, restored_ms, forgotten_ms = rest
+    cluster_id, generation, epoch, owner, revision, now_ms, token_counter, frozen, *rest = db.execute(_HEAD).fetchone()
     register = (cluster_id, generation, epoch, owner, revision, now_ms, token_counter)
-    return Head(*register, bool(frozen), restored_ms, forgotten_ms)
+    return Head(*register, bool(frozen), *rest)
 
 
 def schedules(db: sqlite3.Connection) -> list[Schedule]:
@@ -272,6 +273,18 @@ def pools(db: sqlite3.Connection) -> list[Pool]:
 def pool_limits(db: sqlite3.Connection) -> dict[str, int]:
     """Return the limit of every pool, by name."""
     return dict(db.execute("SELECT name, capacity FROM pools ORDER BY name").fetchall())
+
+
+def pool_throttles(db: sqlite3.Connection) -> dict[str, Throttle]:
+    """Return the further limits of the pools that have any, by name."""
+    rows = db.execute("SELECT name, throttle FROM pools WHERE throttle IS NOT NULL ORDER BY name")
+    return {name: _throttle_decoder.decode(throttle) for name, throttle in rows}
+
+
+def pool_specs(db: sqlite3.Connection) -> dict[str, PoolSpec]:
+    """Return the definition of every pool, by name."""
+    throttles = pool_throttles(db)
+    return {name: PoolSpec(name, limit, throttles.get(name, msgspec.UNSET)) for name, limit in pool_limits(db).items()}
 
 
 def pool(db: sqlite3.Connection, name: str) -> Pool | None:

@@ -9,6 +9,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.checkpoint.tables import change_events
+from fencepost.runner.checkpoint.tables.schema_groups import GROUP_STATEMENTS, NO_GROUP
 from fencepost.runner.checkpoint.tables.schema_triggers import TRIGGERS
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
@@ -21,12 +22,13 @@ CREATE TABLE head (
     cluster_id TEXT NOT NULL, generation INTEGER NOT NULL,
     epoch INTEGER NOT NULL, owner TEXT, revision INTEGER NOT NULL,
     now_ms INTEGER NOT NULL, token_counter INTEGER NOT NULL, frozen INTEGER NOT NULL, restored_ms INTEGER,
-    forgotten_ms INTEGER NOT NULL
+    forgotten_ms INTEGER NOT NULL, rate_clock_ms INTEGER
 ) STRICT, WITHOUT ROWID"""
 
+# `throttle` is a `Throttle` as JSON.
 _POOLS: Final = """
 CREATE TABLE pools (
-    name TEXT PRIMARY KEY, capacity INTEGER NOT NULL, revision INTEGER NOT NULL
+    name TEXT PRIMARY KEY, capacity INTEGER NOT NULL, revision INTEGER NOT NULL, throttle TEXT
 ) STRICT, WITHOUT ROWID"""
 
 # `digest` is of the target in `spec`. A deleted schedule keeps its row: the tombstone.
@@ -171,6 +173,7 @@ CREATE TABLE runs (
     resolved_revision INTEGER, bulk_key TEXT, first_error_ms INTEGER, last_error_ms INTEGER,
     utc_offset_s INTEGER,
     once TEXT,
+    group_name TEXT,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -320,8 +323,8 @@ NEXT_ATTEMPT: Final = (
 
 SENDING: Final = f"{IS_DELIVERY} AND state IN ('Active', 'Cancelling')"
 """SQL: a delivery attempt is in flight and holds one of its endpoint's slots."""
-TO_SEND: Final = f"{IS_DELIVERY} AND state = 'Pending'"
-"""SQL: the run is a delivery that waits for its next attempt."""
+TO_SEND: Final = f"{IS_DELIVERY} AND state = 'Pending' AND {NO_GROUP}"
+"""SQL: the run is a delivery without a group that waits for its next attempt."""
 
 
 class Lane(IntEnum):
@@ -336,6 +339,7 @@ LANE: Final = f"IIF(occurrence GLOB '{NOTIFICATION_PREFIX}*', 2, schedule GLOB '
 """SQL: the run's `Lane`."""
 IN_LANE: Final = "state = 'Pending' AND beside = 1"
 """SQL: the run waits, and needs no overlap slot."""
+IN_TASK_QUEUE: Final = f"{IN_LANE} AND {NOT_DELIVERY} AND {NO_GROUP}"
 TASK_QUEUE: Final = f"(pool || char(10) || IFNULL(needs, '') || char(10) || namespace || char(10) || {LANE})"
 """SQL: the run's pool, `needs`, namespace and lane as one string."""
 NEXT_IN_LINE: Final = (
@@ -481,10 +485,10 @@ _INDEXES: Final = (
     ),
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
-    f"CREATE INDEX runs_by_needs ON runs ({TASK_QUEUE}, not_before_ms, run_id) WHERE {IN_LANE} AND {NOT_DELIVERY}",
+    f"CREATE INDEX runs_by_task_queue ON runs ({TASK_QUEUE}, not_before_ms, run_id) WHERE {IN_TASK_QUEUE}",
     "CREATE INDEX runs_in_line ON runs (pool, namespace, schedule_id) WHERE state = 'Pending' AND beside = 0",
-    f"CREATE INDEX runs_to_send ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
-    f"CREATE INDEX runs_tried ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
+    f"CREATE INDEX deliveries_by_due_time ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
+    f"CREATE INDEX deliveries_by_revision ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",
     # The last six columns make it a covering index, which counts twenty times faster.
     f"CREATE INDEX runs_failed_jobs ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule, resolution) WHERE {FAILED_JOB}",
@@ -626,6 +630,7 @@ STATEMENTS: Final = (
     _REMOVED_JOBS,
     _USED_IDS,
     _PERIOD_RECORDS,
+    *GROUP_STATEMENTS,
     *_INDEXES,
     *TRIGGERS,
 )

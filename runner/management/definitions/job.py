@@ -16,6 +16,7 @@ from fencepost.runner.management.definitions.policies import (
     declared_required,
     default_on_unknown,
 )
+from fencepost.runner.management.definitions.pool import checked_group
 from fencepost.runner.management.definitions.schedule import check_call, checked_webhook
 from fencepost.runner.schedule_spec import At, CatchUp, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
@@ -55,6 +56,7 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         timezone="UTC",
         overlap="allow",
         pool=body.pool,
+        group=checked_group(body.group),
         on_unknown=body.on_unknown or default_on_unknown(idempotent=body.idempotent),
         retry=retry,
         target=_checked_target(body),

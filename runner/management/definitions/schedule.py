@@ -30,6 +30,7 @@ from fencepost.runner.management.definitions.policies import (
     declared_required,
     default_on_unknown,
 )
+from fencepost.runner.management.definitions.pool import checked_group
 from fencepost.runner.management.definitions.shift import checked_shift
 from fencepost.runner.management.definitions.triggers import (
     Calendars,
@@ -87,6 +88,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         timezone=body.timezone,
         overlap=overlap,
         pool=body.pool,
+        group=checked_group(body.group),
         on_unknown=body.on_unknown or default_on_unknown(idempotent=body.idempotent),
         retry=checked_retry(
             body.retry, is_webhook=kind.is_delivery, has_exit_code=kind.has_exit_code, idempotent=body.idempotent

@@ -12,6 +12,7 @@ from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.pool import pool_spec
 from fencepost.runner.management.definitions.schedule import former_names, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.schedule_spec import EndpointSpec, PoolSpec, ScheduleSpec
@@ -36,9 +37,12 @@ def build_operation(body: ApplyBody) -> Generator[None, object, Apply]:
         with _naming(f"endpoint {endpoint.namespace}/{endpoint.name}"):
             endpoints.append(endpoint_spec(endpoint))
         yield
-    pools = tuple(PoolSpec(each.name, each.limit) for each in body.pools)
+    pools = list[PoolSpec]()
+    for pool in body.pools:
+        with _naming(f"pool {pool.name}"):
+            pools.append(pool_spec(pool))
     renamed = {f"{each.namespace}/{each.name}": former_names(each) for each in body.schedules if each.renamed_from}
-    return Apply(UNSENT, pools, tuple(specs), tuple(endpoints), renamed_from=renamed or UNSET)
+    return Apply(UNSENT, tuple(pools), tuple(specs), tuple(endpoints), renamed_from=renamed or UNSET)
 
 
 @contextmanager

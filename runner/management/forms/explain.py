@@ -90,6 +90,7 @@ def waiting_reason(
     first_queued: str | None,
     pool: Pool | None,
     now_ms: int,
+    throttled: WaitingForm | None = None,
     problem: TargetProblem | None = None,
     shared: bool = False,
     is_retry: bool = False,
@@ -97,11 +98,12 @@ def waiting_reason(
 ) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
 
-    The first that applies wins: overlap slot, earlier queued run, backoff, full pool, and otherwise a worker.
+    The first that applies wins: overlap slot, earlier queued run, backoff, full pool, rate or group, and otherwise a worker.
 
     Args:
         slot_run_id: the run that owns the schedule's overlap slot.
         first_queued: the schedule's oldest Pending run.
+        throttled: the rate or limit per group that holds it back, if one does.
         problem: why workers cannot run its target.
         shared: another namespace plans work for the same pool.
         is_retry: it may be waiting for a worker on which it has not failed.
@@ -121,17 +123,18 @@ def waiting_reason(
         return WaitingForm("backoff", f"its next attempt, at {format_timestamp(run.not_before_ms)}")
     if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
+    is_stranded = problem is not None and problem.waits
     elsewhere = "; for a limited time, a retry waits for one on which it has not failed" if is_retry else ""
     summary = _describe_needed_worker(run, problem, shared=shared) + elsewhere
     if is_suspect:
         summary += "; it was lost twice in a row, and a worker runs only one such run at a time"
-    is_stranded = problem is not None and problem.waits
-    return WaitingForm("no_worker", summary, "fencepost status", stranded=is_stranded or UNSET)
+    for_worker = WaitingForm("no_worker", summary, "fencepost status", stranded=is_stranded or UNSET)
+    return for_worker if is_stranded or throttled is None else throttled
 
 
 def waiting_text(waiting: WaitingForm) -> str:
     """Return the `waits_for` field: why a run waits, followed by any command that helps."""
-    fix = "see {}" if waiting.code == "no_worker" else "resume with {}"
+    fix = "see {}" if waiting.code in {"no_worker", "group_full"} else "resume with {}"
     return str(Advice(waiting.summary, fix if waiting.command else "", waiting.command))
 
 
@@ -265,7 +268,8 @@ def _describe_impact(run: Run, uncertain: Sequence[Attempt], *, will_retry: bool
     if not all(attempt.released for attempt in uncertain):
         schedule = "holds up its schedule, and " if run.holds_slot and not run.is_job else ""
         retry = " Then it is retried." if will_retry else ""
-        return f"Until its stop is confirmed, it {schedule}keeps a slot in pool {run.pool}.{retry}"
+        group = "" if run.group_name is None else f"of group {run.group_name!r} "
+        return f"Until its stop is confirmed, it {schedule}keeps a slot {group}in pool {run.pool}.{retry}"
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return "It may never have run. It holds no slot, and will not be retried."
     source = "job" if run.is_job else "schedule"

@@ -64,6 +64,7 @@ class _RunFields(TypedDict):
     late_s: float | None
     beside: bool
     pool: str
+    group: str | UnsetType
     endpoint: str | None
     resolution: ResolutionForm | UnsetType
     period: RunPeriodForm | UnsetType
@@ -234,6 +235,7 @@ def _run_fields(run: Run, timezone: str) -> _RunFields:
         "late_s": None if due_ms is None else (run.created_ms - due_ms) / 1_000,
         "beside": run.concurrent,
         "pool": run.pool,
+        "group": run.group_name or UNSET,
         "endpoint": run.endpoint,
         "resolution": resolution_form(run),
         "period": listed_period(run),

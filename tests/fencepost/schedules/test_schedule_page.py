@@ -13,6 +13,7 @@ from fencepost.models.definitions import (
     CatchUpBody,
     EndpointBody,
     NotifyBody,
+    PerGroupBody,
     PoolBody,
     RetryBody,
     ScheduleBody,
@@ -61,6 +62,7 @@ FORMS = {
     "## `[[endpoint]]`": EndpointBody,
     "## `[[notify]]`": NotifyBody,
     "## `[[pool]]`": PoolBody,
+    "### `[pool.per_group]`": PerGroupBody,
     "## `[[calendar]]`": CalendarForm,
 }
 HOOK = {"webhook": '{ endpoint = "ledger" }'}
@@ -114,6 +116,7 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
         "### `catch_up`": (f"{schedule}every = '1s'\n[schedule.catch_up]", {}),
         "## `[[calendar]]`": (f"{schedule}every = '1s'\n[[calendar]]", {"name": '"a"', "dates": "[]"}),
         "## `[[schedule]]`": ("[[schedule]]", base),
+        "### `[pool.per_group]`": ("[[pool]]\nname = 'a'\n[pool.per_group]", {}),
         "### `retry`": ("[[schedule]]\n" + "\n".join(f"{k} = {v}" for k, v in base.items()) + "\n[schedule.retry]", {}),
         "### `[schedule.command]`": (
             "[[schedule]]\nnamespace = 'a'\nname = 'b'\nevery = '1s'\n[schedule.command]",

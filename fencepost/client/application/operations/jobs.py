@@ -84,6 +84,7 @@ class JobOperations(BaseOperations):
             retry_on: retry only after these exceptions.
             on_unknown: as in a schedule; by default the task's. A job is not retried while it is Unknown.
             pool: the worker pool; by default the task's, or else `default`.
+            group: the customer or other group that the job belongs to. Groups take turns, within the pool's `per_group`.
             retention: how long the finished job is kept and its `id` finds it; by default 7 days. After that, the `id`
                 of a job that launched raises `Conflict` for 400 days, unless this is shorter or the job is idempotent.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's,
@@ -129,6 +130,8 @@ class JobOperations(BaseOperations):
             own = options.copy()
             if job.delay is not None or job.at is not None:
                 own.update({"delay": job.delay, "at": job.at})
+            if job.group is not None:
+                own["group"] = job.group
             prepared.append(task_job(JobName(namespace, job_id), job.task, job.args, own))
         run_submission_checks()
         results: dict[str, JobChanged | Exception] = {}

@@ -5,7 +5,7 @@ limit or pattern, needs a cluster version.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import compress, takewhile
 from operator import eq, ne
@@ -28,7 +28,9 @@ from fencepost.runner.schedule_spec import (
     EndpointSpec,
     Every,
     Manual,
+    PoolSpec,
     ScheduleSpec,
+    Throttle,
     TriggerSpec,
 )
 from fencepost.worker.protocol.frozen_target import target_bytes
@@ -97,12 +99,22 @@ def of_endpoint(old: Endpoint, new: EndpointSpec) -> tuple[ValueChange, ...]:
     return compare(settings(old), settings(new))
 
 
-def of_pools(old: Mapping[str, int], changed: Mapping[str, int]) -> tuple[ValueChange, ...]:
-    def settings(limits: Mapping[str, int]) -> dict[str, object]:
-        known = (name for name in changed if name in limits)
-        return {f"limit of {name}": "unlimited" if limits[name] == NO_POOL_LIMIT else limits[name] for name in known}
+def of_pools(old: Mapping[str, PoolSpec], changed: Sequence[PoolSpec]) -> tuple[ValueChange, ...]:
+    def settings(pools: Iterable[PoolSpec]) -> dict[str, object]:
+        return {f"{key} of {pool.name}": value for pool in pools for key, value in _pool_settings(pool).items()}
 
-    return compare(settings(old), settings(changed))
+    return compare(settings(old[pool.name] for pool in changed if pool.name in old), settings(changed))
+
+
+def _pool_settings(pool: PoolSpec) -> dict[str, object]:
+    throttle = pool.throttle or Throttle()
+    settings = {
+        "limit": "unlimited" if pool.limit == NO_POOL_LIMIT else pool.limit,
+        "rate": throttle.rate and str(throttle.rate),
+        "per_group.limit": throttle.group_limit,
+        "per_group.rate": throttle.group_rate and str(throttle.group_rate),
+    }
+    return {key: value for key, value in settings.items() if value is not None}
 
 
 def compare(

@@ -67,7 +67,7 @@ def adopt_definition(commit: Commit, run: Run, schedule: Schedule, target: Targe
 
 
 def has_earlier_definition(commit: Commit, run: Run) -> bool:
-    """Return whether a schedule's target, pool, `retry`, `on_unknown` or `idempotent` differs from a run's copy."""
+    """Return whether a schedule's target, pool, group, `retry`, `on_unknown` or `idempotent` differs from a run's copy."""
     if run.is_job or run.is_delivery:
         return False  # a job is never edited, and a delivery is never rerun
     schedule = commit.cache.schedule_of(run)

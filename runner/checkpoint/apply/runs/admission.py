@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.apply.once.holders import is_under_once
 from fencepost.runner.checkpoint.apply.rerun.recheck import withdraw_if_not_idempotent, withdraw_if_refused
 from fencepost.runner.checkpoint.apply.retries.retry_lists import judge_retry_list
 from fencepost.runner.checkpoint.apply.runs.overlap import concurrency_limit
+from fencepost.runner.checkpoint.apply.runs.rates import count_permit
 from fencepost.runner.checkpoint.apply.runs.write_run import (
     effective_idempotent,
     history_of,
@@ -262,6 +263,8 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
 
     # The counter advances in the command that stores the permit, so no two permits share a fencing token.
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
+    if op.counted:
+        count_permit(commit, admitted.run_id, op.counted)
     claimed = find_attempt(commit.cache.attempts(admitted.run_id), admitted.n)
     # With `STORED_FACTS`, the audit log reads the token from the attempt's row (`tables.access.events`).
     fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=admitted.token)

@@ -1,6 +1,6 @@
 """Selects the runs and skip ranges that are past retention. The owner and the state machine share this code.
 
-Four kinds of run never expire: unfinished runs, outstanding runs, runs with an unreleased attempt of unknown outcome,
+Four kinds of run never expire: unfinished runs, outstanding runs, runs whose attempt of unknown outcome keeps a slot,
 and manual runs whose idempotency key is still accepted, because the row prevents a second launch. Nor do the runs and
 skips that an outstanding dependant waits for.
 
@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.dependants.awaited import AwaitedRecords
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
+from fencepost.runner.checkpoint.tables.runs.grouped import KEEPS_A_SLOT
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 
@@ -40,7 +41,7 @@ MAX_PASSED_OVER: Final = 1_000
 
 _SETTLED: Final = ", ".join(f"'{state.value}'" for state in TERMINAL)
 _ATTEMPTS: Final = (
-    f"SELECT CASE WHEN MAX(state NOT IN ({_SETTLED}) AND NOT (released = 1 AND state = 'Unknown')) THEN NULL ELSE COUNT(*) END"
+    f"SELECT CASE WHEN MAX(state NOT IN ({_SETTLED}) AND (state != 'Unknown' OR {KEEPS_A_SLOT})) THEN NULL ELSE COUNT(*) END"
     " FROM attempts WHERE attempts.run_id = runs.run_id"
 )
 """SQL: a run's number of attempts; NULL if one is still unresolved."""

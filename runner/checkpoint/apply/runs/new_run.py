@@ -18,7 +18,7 @@ from fencepost.worker.protocol.kinds import required_capability
 
 _DEFINITION: Final = (
     *("schedule_revision", "pool", "digest", "needs", "endpoint", "attempts_allowed", "backoff_ms", "factor_milli"),
-    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms", "idempotent"),
+    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms", "idempotent", "group_name"),
 )
 """The columns that a run copies from its schedule."""
 _REDEFINE: Final = f"UPDATE runs SET {', '.join(f'{name} = ?' for name in _DEFINITION)} WHERE run_id = ?"  # noqa: S608 -- constants
@@ -141,6 +141,7 @@ def _build_run(
         state=RunState.SKIPPED if skipped else RunState.PENDING,
         reason=placement.skipped,
         pool=spec.pool,
+        group_name=spec.group or None,
         digest=schedule.digest,
         endpoint=spec.delivery_endpoint,
         needs=required_capability(spec.target),

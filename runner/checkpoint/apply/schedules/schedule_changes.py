@@ -77,7 +77,7 @@ UNKNOWN_POOL: Final = "unknown_pool"
 ALREADY_RAN: Final = "already_ran"
 RUNS_AFTER: Final = "runs_after"
 
-_PUT_POOL: Final = "INSERT OR REPLACE INTO pools (name, capacity, revision) VALUES (?, ?, ?)"
+_PUT_POOL: Final = "INSERT OR REPLACE INTO pools (name, capacity, revision, throttle) VALUES (?, ?, ?, ?)"
 
 
 def delete(commit: Commit, op: Delete) -> OpResult:
@@ -147,11 +147,11 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
     error = _check_pool_names(op.pools) or endpoints.check_names(op.endpoints)
     if error is not None:
         return error
-    limits = queries.pool_limits(commit.tables)
+    pools = queries.pool_specs(commit.tables)
     found = match_rows(commit, op)
     if isinstance(found, OpResult):
         return found
-    edits = _validate_edits(commit, op, found, limits.keys() | {pool.name for pool in op.pools})
+    edits = _validate_edits(commit, op, found, pools.keys() | {pool.name for pool in op.pools})
     if isinstance(edits, OpResult):
         return edits
     changed_endpoints = endpoints.changed(commit, op)
@@ -165,7 +165,7 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
         over_quota = quota.check_quota(commit.tables, deltas, commit.version)
         if over_quota is not None:
             return over_quota
-    changed_pools = [pool for pool in op.pools if limits.get(pool.name) != pool.limit]
+    changed_pools = [pool for pool in op.pools if pools.get(pool.name) != pool]
     return _check_dependencies(commit, edits, found) or ApplyPlan(changed_pools, changed_endpoints, edits, found)
 
 
@@ -208,8 +208,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     are_replanned = all(moves.is_current(replanned.get(edit.schedule_id), edit.stored) for edit in moved_edits)
     if not are_replanned or any(_is_outdated(commit, edit, op.review or None) for edit in plan.edits):
         return _refused("stale_plan")
-    if limits := {pool.name: pool.limit for pool in plan.pools}:
-        _store_pools(commit, limits, principal)
+    pool_names = _store_pools(commit, plan.pools, principal) if plan.pools else []
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
     _store_removals(commit, found.removed, replanned)  # before the edits, which may give a dependant another upstream
     once_sources = once_edits.find_sources(commit, op, plan.edits)
@@ -218,7 +217,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
     freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}
     write_schedules.rename_tombstones(commit, found.displaced, freed)
-    detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
+    detail: dict[str, Any] = {"pools": pool_names, "endpoints": endpoint_names, "schedules": outcomes}
     if found.removed:
         detail["deleted"] = _prune(commit, found.removed, principal)
     if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
@@ -253,13 +252,16 @@ def _edited_to_false(edits: Sequence[Edit]) -> list[str]:
     ]
 
 
-def _store_pools(commit: Commit, limits: dict[str, int], principal: str) -> None:
-    before = queries.pool_limits(commit.tables)
-    changes = value_changes.of_pools(before, limits) if commit.has(Feature.VALUE_CHANGES) else None
-    for name, limit in limits.items():
-        commit.db.execute(_PUT_POOL, (name, limit, commit.revision))
-        commit.mark_changed(f"pool:{name}")
+def _store_pools(commit: Commit, pools: Sequence[PoolSpec], principal: str) -> list[str]:
+    """Store and audit pools, and return their names."""
+    before, limits = queries.pool_specs(commit.tables), {pool.name: pool.limit for pool in pools}
+    changes = value_changes.of_pools(before, pools) if commit.has(Feature.VALUE_CHANGES) else None
+    for pool in pools:
+        throttle = msgspec.json.encode(pool.throttle).decode() if pool.throttle else None
+        commit.db.execute(_PUT_POOL, (pool.name, pool.limit, commit.revision, throttle))
+        commit.mark_changed(f"pool:{pool.name}")
     commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits, changes=changes)), to_state="changed")
+    return list(limits)
 
 
 def _store_removals(commit: Commit, rows: Sequence[Schedule], replanned: Mapping[str, Replanned]) -> None:

@@ -8,6 +8,7 @@ from fencepost.runner.checkpoint.apply.once import recording
 from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
 from fencepost.runner.checkpoint.apply.runs.admission import decide_permit, with_utc_offset
+from fencepost.runner.checkpoint.apply.runs.rates import count_permit
 from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.apply.short_path import periods
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
@@ -105,6 +106,8 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult | None:
     if (stamp := stamp_of(run)) is not None and not take_unrecorded_period(commit, run, stamp):
         return None  # the general path may skip it
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
+    if op.counted:
+        count_permit(commit, admitted.run_id, op.counted)
     commit.cache.put_attempt(replace(admitted, revision=commit.revision))
     commit.audit_routine(routine_events.ADMITTED, op.worker, admitted.run_id, admitted.n)
     return OpResult("granted", token=admitted.token, changed=(f"attempt:{admitted.run_id}.{admitted.n}",))

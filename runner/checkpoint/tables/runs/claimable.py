@@ -2,6 +2,7 @@
 
 Concurrent runs queue by what they need, so a scan seeks past those that no free worker supports. Other runs that cannot
 start are examined once, and then set aside (`set_aside`). A scan stops when it has enough runs for the free slots.
+Runs that name a group have a scan of their own, `runner.owner.group_scan`.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
@@ -19,6 +20,8 @@ from typing import Any, Final, Protocol
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.payloads import target_sql
+from fencepost.runner.checkpoint.tables.runs import grouped
+from fencepost.runner.checkpoint.tables.runs.grouped import GroupKey
 from fencepost.runner.checkpoint.tables.runs.set_aside import (
     FIRST,
     LAST,
@@ -33,16 +36,16 @@ from fencepost.runner.checkpoint.tables.runs.set_aside import (
 from fencepost.runner.checkpoint.tables.schema import (
     CONCURRENT,
     HOLDING,
-    IN_LANE,
+    IN_TASK_QUEUE,
     LANE,
     NEXT_ATTEMPT,
     NEXT_IN_LINE,
-    NOT_DELIVERY,
     NOT_HELD,
     TASK_QUEUE,
     Lane,
     pending_in,
 )
+from fencepost.runner.checkpoint.tables.schema_groups import GROUP_ORDER, NO_GROUP
 from fencepost.worker.protocol.kinds import Kind, kind_of_run
 from fencepost.worker.protocol.task_form import TaskForm
 
@@ -61,8 +64,8 @@ ALL_LANES: Final = tuple(Lane)
 ONLY_NOTIFICATIONS: Final = (Lane.NOTIFICATION,)
 
 _NEXT_QUEUE: Final = (
-    f"SELECT {TASK_QUEUE}, not_before_ms FROM runs INDEXED BY runs_by_needs"
-    f" WHERE {IN_LANE} AND {NOT_DELIVERY} AND {TASK_QUEUE} > ? ORDER BY {TASK_QUEUE}, not_before_ms LIMIT 1"
+    f"SELECT {TASK_QUEUE}, not_before_ms FROM runs INDEXED BY runs_by_task_queue"
+    f" WHERE {IN_TASK_QUEUE} AND {TASK_QUEUE} > ? ORDER BY {TASK_QUEUE}, not_before_ms LIMIT 1"
 )
 _IN_LINE: Final = "FROM runs AS waits INDEXED BY runs_in_line WHERE waits.state = 'Pending' AND waits.beside = 0 AND waits.pool = :pool"
 _NAMESPACES_WITH_LINES: Final = f"""
@@ -76,10 +79,11 @@ _NEXT_SCHEDULE: Final = (
 )
 _TARGET: Final = target_sql("runs.schedule_id", "runs.digest")
 _FIELDS: Final = f"""runs.not_before_ms, {LANE}, runs.run_id, runs.namespace, runs.pool, {NEXT_ATTEMPT}, runs.needs,
-    IIF(runs.needs NOT GLOB '@*', {_TARGET}, NULL), runs.needs IS NULL AND instr({_TARGET}, CAST('"user":"' AS BLOB)) > 0"""
+    IIF(runs.needs NOT GLOB '@*', {_TARGET}, NULL), runs.needs IS NULL AND instr({_TARGET}, CAST('"user":"' AS BLOB)) > 0,
+    runs.endpoint"""
 _MAY_START: Final = f"""(runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
     AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})"""
-# Both select a position, the schedule's ID, whether it is free of a hold, whether the run may start, and `_FIELDS`.
+# These select a position, the schedule's ID, whether it is free of a hold, whether the run may start, and `_FIELDS`.
 _HEADS: Final = f"""
     WITH RECURSIVE heads (schedule_id) AS (
         {_NEXT_SCHEDULE} >= :start
@@ -88,7 +92,7 @@ _HEADS: Final = f"""
     SELECT 0, heads.schedule_id, heads.schedule_id, TRUE, runs.run_id IS NOT NULL, {_FIELDS}
     FROM heads CROSS JOIN schedules ON schedules.schedule_id = heads.schedule_id
     LEFT JOIN runs ON runs.run_id = {NEXT_IN_LINE}
-        AND schedules.held_ms IS NULL AND runs.state = 'Pending' AND runs.pool = :pool AND {_MAY_START}
+        AND schedules.held_ms IS NULL AND runs.state = 'Pending' AND runs.pool = :pool AND {NO_GROUP} AND {_MAY_START}
         AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = heads.schedule_id AND {CONCURRENT})
             < schedules.beside_limit"""
 IN_RANGE: Final = (
@@ -98,7 +102,34 @@ IN_RANGE: Final = (
 """SQL: the end of a statement for `read_range`."""
 _CONCURRENT: Final = f"""
     SELECT runs.not_before_ms, runs.run_id, runs.schedule_id, {NOT_HELD}, {_MAY_START}, {_FIELDS}
-    FROM runs INDEXED BY runs_by_needs WHERE {IN_LANE} AND {NOT_DELIVERY} AND {TASK_QUEUE} = :queue AND {IN_RANGE}"""
+    FROM runs INDEXED BY runs_by_task_queue WHERE {IN_TASK_QUEUE} AND {TASK_QUEUE} = :queue AND {IN_RANGE}"""
+_HAS_OVERLAP_SLOT: Final = f"""EXISTS (
+    SELECT 1 FROM schedules WHERE schedules.schedule_id = runs.schedule_id AND {NEXT_IN_LINE} = runs.run_id
+    AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = schedules.schedule_id AND {CONCURRENT})
+        < schedules.beside_limit)"""
+# The bounds take a `GROUP_ORDER` apart again, because SQLite seeks on a row of columns, but not of expressions.
+_OF_GROUP: Final = f"""
+    SELECT runs.not_before_ms, {GROUP_ORDER}, runs.schedule_id, {NOT_HELD},
+        {_MAY_START} AND (runs.beside OR {_HAS_OVERLAP_SLOT}), {_FIELDS}
+    FROM {grouped.WAITING} AND {grouped.OF_GROUP}
+    AND (not_before_ms, created_revision, run_id) >= (:start_ms, substr(:start, 1, 16) + 0, substr(:start, 17))
+    AND (not_before_ms, created_revision, run_id) < (:stop_ms, substr(:stop, 1, 16) + 0, substr(:stop, 17))
+    ORDER BY not_before_ms, created_revision, run_id LIMIT :limit"""
+
+
+class GroupTurn(Struct, frozen=True, gc=False):
+    """A claimable run's place among the groups of its namespace.
+
+    Attributes:
+        turn: the group with the lowest goes first.
+        slots: how many of the group's runs may start now.
+        position: the run's place within its group.
+    """
+
+    key: GroupKey
+    turn: int
+    slots: int
+    position: Position
 
 
 class Claimable(Struct, frozen=True, gc=False):
@@ -122,6 +153,7 @@ class Claimable(Struct, frozen=True, gc=False):
         is_suspect: it was lost twice in a row, so it may be what kills its workers (`workers.repeated_losses`).
         occupied: the workers that may not take it, because they have another suspect.
         utc_offset_s: for its claim to store (`owner.local_times`).
+        group: set if it names a group.
     """
 
     run_id: str
@@ -146,6 +178,7 @@ class Claimable(Struct, frozen=True, gc=False):
     is_suspect: bool = False
     occupied: frozenset[str] = frozenset()
     utc_offset_s: int | None = None
+    group: GroupTurn | None = None
 
     @property
     def kind(self) -> Kind:
@@ -156,6 +189,10 @@ class Claimable(Struct, frozen=True, gc=False):
     def needs_particular_workers(self) -> bool:
         """Whether its earlier attempts rule out some workers that could otherwise take it."""
         return bool(self.avoided or self.rejected_by or self.occupied)
+
+
+Admit = Callable[[Claimable, int, Causes], Claimable | Obstacle]
+"""See `Takers.admit`."""
 
 
 class Takers(Protocol):
@@ -200,6 +237,10 @@ class Demand:
     lanes: Collection[Lane] = ALL_LANES
     limit: int = MAX_RUNS
     spare: int = 0
+
+    def serves(self, scope: Scope) -> bool:
+        namespaces = self.served.get(scope[0], frozenset())
+        return namespaces is None or scope[1] in namespaces
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,7 +290,7 @@ def find_claimable(scan: Scan, demand: Demand, cursor: ScanCursor) -> tuple[list
     scopes = sorted(queues, key=lambda scope: (cursor.scope is not None and scope <= cursor.scope, scope))
     share = max(MAX_RUNS // min(len(scopes) or 1, MAX_SCOPES), 1)
     # A scope that is not scanned keeps its position. Restarting would starve its later schedules when slots are scarce.
-    within = {scope: at for scope, at in cursor.within.items() if scope in queues or not _is_served(scope, demand)}
+    within = {scope: at for scope, at in cursor.within.items() if scope in queues or not demand.serves(scope)}
     found, productive = dict[str, Claimable](), 0
     for scope in scopes:
         takers, before = demand.takers(*scope), len(found)
@@ -258,7 +299,7 @@ def find_claimable(scan: Scan, demand: Demand, cursor: ScanCursor) -> tuple[list
                 find, spare = partial(_queue_heads, scan, scope, within.pop(scope, "")), 0
             else:
                 find, spare = partial(_concurrent_runs, scan, of_lane), demand.spare
-            runs, limit = _fill(find, takers, partial(_limit, min(share, demand.limit + spare), spare))
+            runs, limit = fill(find, takers, min(share, demand.limit + spare), spare)
             found.update((run.run_id, run) for run in runs)
             if lane == SCHEDULES and len(runs) >= limit:
                 within[scope] = runs[limit - 1].schedule_id
@@ -271,26 +312,17 @@ def has_pending_notifications(db: sqlite3.Connection) -> bool:
     return db.execute(f"SELECT 1 FROM runs {pending_in(Lane.NOTIFICATION)} LIMIT 1").fetchone() is not None
 
 
-def _is_served(scope: Scope, demand: Demand) -> bool:
-    namespaces = demand.served.get(scope[0], frozenset())
-    return namespaces is None or scope[1] in namespaces
-
-
-def _limit(most: int, spare: int, takers: Takers) -> int:
-    return min(most, takers.slots + spare)
-
-
-def _fill(
-    find: Callable[[Takers, int], Iterable[Claimable]], takers: Takers, limit_of: Callable[[Takers], int]
+def fill(
+    find: Callable[[Takers, int], Iterable[Claimable]], takers: Takers, most: int, spare: int
 ) -> tuple[list[Claimable], int]:
-    """Return runs for the takers, and the limit of the first search.
+    """Return runs for the takers' slots and `spare` more, up to `most` per search, and the limit of the first search.
 
     The first runs may all suit a worker whose only slot is reserved, so the search is repeated for the other workers.
     """
-    limit = first_limit = limit_of(takers)
+    limit = first_limit = min(most, takers.slots + spare)
     found = latest = list(islice(find(takers, limit), limit))
     while len(latest) == limit and (unused := takers.unused_by(latest)) is not None:
-        takers, limit = unused, limit_of(unused)
+        takers, limit = unused, min(most, unused.slots + spare)
         latest = list(islice(find(takers, limit), limit))
         found = found + latest
     return found, first_limit
@@ -304,7 +336,7 @@ def _concurrent_runs(
     def runs_of(queue: Queue, oldest_ms: int) -> Iterator[tuple[Position, Claimable | None]]:
         yield (oldest_ms, ""), None  # the queue is not read unless the merge gets this far
         values = {"queue": f"{queue.pool}\n{queue.subject}\n{queue.namespace}\n{queue.lane}"}
-        examine = partial(_examine, scan, _CONCURRENT, values, takers, max(limit // len(queues), 1))
+        examine = partial(_examine, scan, _CONCURRENT, values, takers.admit, max(limit // len(queues), 1))
         yield from scan.set_aside.scan(queue, examine, takers.audience, stop=scan.not_due)
 
     supported = (runs_of(*each) for each in queues if takers.supports(each[0].subject))
@@ -313,17 +345,24 @@ def _concurrent_runs(
 
 def _queue_heads(scan: Scan, scope: Scope, latest: str, takers: Takers, limit: int) -> Iterator[Claimable]:
     """Yield each schedule's next queued run, beginning after the schedule ID `latest` and wrapping around."""
-    examine = partial(_examine, scan, _HEADS, {"pool": scope[0], "namespace": scope[1]}, takers, limit)
+    examine = partial(_examine, scan, _HEADS, {"pool": scope[0], "namespace": scope[1]}, takers.admit, limit)
     ranges = ((after((0, latest)), LAST), (FIRST, after((0, latest)))) if latest else ((FIRST, LAST),)
     parts = (scan.set_aside.scan(Queue(SCHEDULES, *scope), examine, takers.audience, *each) for each in ranges)
     return (run for _, run in chain.from_iterable(parts))
+
+
+def examine_group(
+    scan: Scan, group: GroupKey, admit: Admit, batch: int, start: Position, stop: Position, causes: Causes
+) -> Iterator[tuple[Position, Claimable | Obstacle]]:
+    """Yield each Pending run of a group in this range, or its obstacle, as `SetAside.scan` expects."""
+    return _examine(scan, _OF_GROUP, grouped.bound(group), admit, batch, start, stop, causes)
 
 
 def _examine(
     scan: Scan,
     query: str,
     values: Mapping[str, object],
-    takers: Takers,
+    admit: Admit,
     batch: int,
     start: Position,
     stop: Position,
@@ -339,7 +378,7 @@ def _examine(
             yield (at_ms, key), Obstacle(ready_ms)
         else:
             run = Claimable(*fields, lane=lane, schedule_id=schedule_id)  # type: ignore[misc]  # `fields` ends earlier
-            yield (at_ms, key), takers.admit(run, ready_ms, causes)
+            yield (at_ms, key), admit(run, ready_ms, causes)
 
 
 def _queues_by_scope(scan: Scan, demand: Demand) -> dict[Scope, dict[int, list[tuple[Queue, int]]]]:

@@ -15,12 +15,20 @@ from heapq import heappop, heappush
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from fencepost.runner.checkpoint.tables.schema import IN_LANE, IS_DELIVERY, LANE, NEXT_IN_LINE
+from fencepost.runner.checkpoint.tables.schema import (
+    IN_LANE,
+    IS_DELIVERY,
+    LANE,
+    NEXT_IN_LINE,
+)
+from fencepost.runner.checkpoint.tables.schema_groups import GROUP_ORDER, IN_GROUP_QUEUE
 
 MAX_PASSED_OVER: Final = 200
 """Entries that one turn sets aside. If there are more, the next turn follows at once."""
 MIN_PASSED_OVER: Final = 10
 """Entries that each queue may set aside even so, so that a long queue delays no other."""
+MIN_KEPT_OF_GROUP: Final = 50
+"""A group with fewer entries to set aside is examined afresh, because each turn visits every remembered queue."""
 MAX_AUDIENCES: Final = 16
 MAX_GAPS: Final = 5_000
 MAX_CHANGES: Final = 20_000
@@ -35,14 +43,16 @@ FIRST: Final[Position] = (-(1 << 63), "")
 LAST: Final[Position] = (1 << 62, "\x7f")
 SCHEDULES: Final = -1
 ENDPOINTS: Final = -2
+GROUPS: Final = -3
 
 
 class Queue(NamedTuple):
     """Entries that are scanned in order.
 
     Attributes:
-        lane: a `Lane` for runs, or `SCHEDULES` or `ENDPOINTS` for those that have Pending runs.
-        subject: the runs' `needs`, or `endpoint:NAME`.
+        lane: a `Lane` for runs, or `SCHEDULES` or `ENDPOINTS` for those that have Pending runs, or `GROUPS` for the
+            runs of one group.
+        subject: the runs' `needs`, `endpoint:NAME`, or the group.
     """
 
     lane: int
@@ -72,6 +82,7 @@ class Causes:
         workers: the workers for which such runs wait.
         held: the IDs of schedules whose own change can free their runs, such as held ones.
         has_suspects: runs wait for a worker to finish another that was lost twice in a row.
+        endpoints: those of a group's deliveries that accept no more.
     """
 
     needs: set[str] = field(default_factory=set)
@@ -79,10 +90,19 @@ class Causes:
     workers: set[str] = field(default_factory=set)
     held: set[str] = field(default_factory=set)
     has_suspects: bool = False
+    endpoints: set[str] = field(default_factory=set)
 
     def __len__(self) -> int:
         """Count the causes that an audience describes."""
-        return len(self.needs) + len(self.routed) + len(self.workers) + self.has_suspects
+        return len(self.needs) + len(self.routed) + len(self.workers) + self.has_suspects + len(self.endpoints)
+
+    @property
+    def key(self) -> Hashable:
+        """A value that is equal for equal causes of that kind."""
+        return *map(frozenset, (self.needs, self.routed, self.workers, self.endpoints)), self.has_suspects
+
+    def union(self, other: Causes) -> Causes:
+        return Causes(**{name: getattr(self, name) | getattr(other, name) for name in self.__dataclass_fields__})
 
 
 def after(position: Position) -> Position:
@@ -131,6 +151,7 @@ class _QueueMemory:
         gaps: by audience, the least recently used first.
         timers: heaps of the ends of waits, indexed by `Obstacle.by_clocks`. `timed` has the same items.
         entries: how many were set aside; `returned` counts those that came back.
+        gave_up: the latest scan stopped short of the queue's end, because it had set aside too many.
     """
 
     since_ms: int
@@ -140,6 +161,7 @@ class _QueueMemory:
     timed: set[_Timer] = field(default_factory=set)
     entries: int = 0
     returned: int = 0
+    gave_up: bool = False
 
     def record(self, position: Position, obstacle: Obstacle) -> None:
         self.entries += 1
@@ -174,16 +196,21 @@ class _QueueMemory:
         return is_recent and self.returned <= 2 * self.entries
 
 
-_CHANGED_RUNS: Final = "json_each(:runs) AS changed CROSS JOIN runs ON runs.run_id = changed.value"
+CHANGED_RUNS: Final = "json_each(:runs) AS changed CROSS JOIN runs ON runs.run_id = changed.value"
+NEXT_OF_CHANGED: Final = f"""
+    (SELECT value AS id FROM json_each(:schedules) UNION ALL SELECT schedule_id FROM {CHANGED_RUNS} WHERE NOT apart) AS changed
+    CROSS JOIN schedules ON schedules.schedule_id = changed.id CROSS JOIN runs ON runs.run_id = {NEXT_IN_LINE}"""
+"""SQL after `FROM`: the runs that are next in line in the changed schedules, and in those of the changed runs."""
 _CHANGED_ENTRIES: Final = f"""
     SELECT {LANE}, pool, namespace, IFNULL('endpoint:' || endpoint, IFNULL(needs, '')), not_before_ms, run_id
-    FROM {_CHANGED_RUNS} WHERE {IN_LANE}
-    UNION ALL SELECT {ENDPOINTS}, '', namespace, endpoint, 0, '' FROM {_CHANGED_RUNS} WHERE {IS_DELIVERY}
+    FROM {CHANGED_RUNS} WHERE {IN_LANE}
+    UNION ALL SELECT {ENDPOINTS}, '', namespace, endpoint, 0, '' FROM {CHANGED_RUNS} WHERE {IS_DELIVERY}
     UNION ALL SELECT {SCHEDULES}, runs.pool, runs.namespace, '', 0, runs.schedule_id
-    FROM (SELECT value AS id FROM json_each(:schedules)
-        UNION ALL SELECT schedule_id FROM {_CHANGED_RUNS} WHERE NOT apart) AS changed
-    CROSS JOIN schedules ON schedules.schedule_id = changed.id
-    CROSS JOIN runs ON runs.run_id = {NEXT_IN_LINE} WHERE runs.state = 'Pending'"""
+    FROM {NEXT_OF_CHANGED} WHERE runs.state = 'Pending'"""
+_GROUP_ENTRY: Final = f"SELECT {GROUPS}, runs.pool, runs.namespace, group_name, not_before_ms, {GROUP_ORDER}"
+_WITH_ENTRIES_OF_GROUPS: Final = f"""{_CHANGED_ENTRIES}
+    UNION ALL {_GROUP_ENTRY} FROM {CHANGED_RUNS} WHERE {IN_GROUP_QUEUE}
+    UNION ALL {_GROUP_ENTRY} FROM {NEXT_OF_CHANGED} WHERE {IN_GROUP_QUEUE}"""
 
 
 class SetAside:
@@ -235,7 +262,7 @@ class SetAside:
             examine: yields each entry of a range or its obstacle, in order, and adds to the causes.
         """
         memory = self._queues.get(queue) or _QueueMemory(self._now_ms)
-        gaps, known = Gaps(), len(memory.causes)
+        gaps, known, memory.gave_up = Gaps(), len(memory.causes), False
         if memory.gaps and (audience := audience_of(memory.causes)) in memory.gaps:
             gaps = memory.gaps[audience] = memory.gaps.pop(audience)
         allowance = max(self._allowance, MIN_PASSED_OVER)
@@ -250,7 +277,7 @@ class SetAside:
                     memory.record(position, entry)
                     self._allowance -= 1
                     if not (allowance := allowance - 1):
-                        self.is_behind = True
+                        self.is_behind = memory.gave_up = True
                         return
                 else:
                     yield position, entry
@@ -258,6 +285,20 @@ class SetAside:
             if start < end == gap[1] and gap != (FIRST, LAST):  # a queue without obstacles needs no memory
                 gaps.remove(start, end)
             start = end
+
+    def take_obstacles(self, queue: Queue, clocks_ms: int) -> tuple[Causes, int | None] | None:
+        """After a group's scan, return what it has set aside for, and the time until the first wait ends.
+
+        Returns None if the scan gave up. `clocks_ms` is the median clock.
+        """
+        if (memory := self._queues.get(queue)) is None:
+            return Causes(), None
+        if memory.gave_up:
+            return None
+        if memory.entries < MIN_KEPT_OF_GROUP:
+            del self._queues[queue]
+        heaps = zip(memory.timers, (self._now_ms, clocks_ms), strict=True)
+        return memory.causes, min((timers[0][0] - now_ms for timers, now_ms in heaps if timers), default=None)
 
     def _restore_changed(self, db: sqlite3.Connection) -> None:
         changed: dict[str, list[str]] = {"run": [], "schedule": []}
@@ -273,7 +314,8 @@ class SetAside:
             return
         of_endpoints = [memory for queue, memory in self._queues.items() if queue.lane == ENDPOINTS]
         values = {"runs": json.dumps(changed["run"]), "schedules": json.dumps(changed["schedule"])}
-        for lane, pool, namespace, subject, at_ms, key in set(db.execute(_CHANGED_ENTRIES, values)):
+        query = _WITH_ENTRIES_OF_GROUPS if any(queue.lane == GROUPS for queue in self._queues) else _CHANGED_ENTRIES
+        for lane, pool, namespace, subject, at_ms, key in set(db.execute(query, values)):
             if lane == ENDPOINTS:  # its limit and circuit breaker apply to all pools
                 for each in of_endpoints:
                     each.restore(endpoint_position(namespace, subject))

@@ -49,10 +49,11 @@ class Waiting(Struct, frozen=True, gc=False):
     Attributes:
         lacks_params: the target's arguments are incomplete until a trigger supplies them.
         ready_ms: from when a run needs nothing but a free slot; None if it waits for something else.
-        was_queued: the run may have waited for its schedule's previous run until after `ready_ms`.
+        was_queued: the run may have waited for its schedule's previous run, a rate or its group until after `ready_ms`.
         failed_on: if the run's last `FAILED_STARTS` attempts did not start, the latest one's worker.
         calendar_ends: the name and last date of each calendar that the schedule excludes and will outlast.
         declares_required: the schedule's own definition sets `required`, to either value.
+        group: of a run.
     """
 
     what: Literal["schedule", "job", "run"]
@@ -68,6 +69,7 @@ class Waiting(Struct, frozen=True, gc=False):
     calendar_ends: tuple[tuple[str, str], ...] = ()
     declares_required: bool = False
     is_required_by_task: bool = False
+    group: str | None = None
 
 
 def _payload(table: str) -> str:
@@ -117,7 +119,7 @@ _RUNS: Final = f"""
         IIF(state = 'Pending' OR EXISTS (
             SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND n > {FAILED_STARTS}
             AND attempts.ended_ms IS NULL AND claimed_ms > :now_ms - {LOADING_MS}), {_FAILED_ON}, NULL),
-        state, {NOT_HELD}
+        state, {NOT_HELD}, group_name
     FROM runs INDEXED BY runs_by_state WHERE state = '{{state}}' AND run_id > :after ORDER BY run_id"""
 
 _CORRUPT: Final = (msgspec.MsgspecError, TypeError, UnicodeDecodeError)  # the claim's digest check handles it
@@ -202,11 +204,11 @@ def _job(row: Sequence[Any]) -> Waiting:
 
 
 def _run(row: Sequence[Any]) -> Waiting | None:
-    target, namespace, name, pool, run_id, ready_ms, was_queued, failed_on, state, is_free = row
+    target, namespace, name, pool, run_id, ready_ms, was_queued, failed_on, state, is_free, group = row
     if not is_free or (state != "Pending" and failed_on is None):
         return None
     work = (namespace, name, pool, _decode_target(target))
-    return Waiting("run", *work, run_id, ready_ms, was_queued, failed_on)
+    return Waiting("run", *work, run_id, ready_ms, was_queued, failed_on, group=group)
 
 
 _SOURCES: Final[tuple[tuple[str, Callable[[Sequence[Any]], Waiting | None]], ...]] = (

@@ -1,6 +1,7 @@
 """Finds due webhook deliveries by endpoint, so that a busy or dead endpoint cannot starve the others.
 
-A scan's cost depends on the endpoints that can be sent to. The others are set aside (`set_aside`).
+A scan's cost depends on the endpoints that can be sent to. The others are set aside (`set_aside`). Deliveries that
+name a group are left to `runner.owner.group_scan`.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
@@ -46,6 +47,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     Lane,
     pending_in,
 )
+from fencepost.runner.checkpoint.tables.schema_groups import NO_GROUP
 
 MAX_ENDPOINTS: Final = 200
 """Endpoints with ready deliveries per scan."""
@@ -60,14 +62,14 @@ _NEXT: Final = (
     f"SELECT namespace, endpoint, not_before_ms FROM runs {{}} AND {IS_DELIVERY} AND pool = ?"
     " AND (namespace, endpoint, not_before_ms) > (?, ?, ?) ORDER BY namespace, endpoint, not_before_ms LIMIT 1"
 )
-_BY_DUE_TIME: Final = f"INDEXED BY runs_to_send WHERE {TO_SEND}"
-_BY_REVISION: Final = f"INDEXED BY runs_tried WHERE {TO_SEND}"
+_BY_DUE_TIME: Final = f"INDEXED BY deliveries_by_due_time WHERE {TO_SEND}"
+_BY_REVISION: Final = f"INDEXED BY deliveries_by_revision WHERE {TO_SEND}"
 _TRIED: Final = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
 _FIELDS: Final = f"run_id, {NEXT_ATTEMPT}, {LANE}, schedule_id"
 _SENDABLE: Final = f"FROM runs {{}} AND pool = ? AND namespace = ? AND endpoint = ? AND {NOT_HELD} AND {IN_ORDER}"
 _WAITING: Final = f"SELECT {_TRIED}, {_FIELDS} {_SENDABLE}"
 _DUE: Final = (
-    f"SELECT not_before_ms, run_id, {NOT_HELD}, {IN_ORDER}, {_FIELDS} FROM runs {{}}"
+    f"SELECT not_before_ms, run_id, {NO_GROUP}, {NOT_HELD}, {IN_ORDER}, {_FIELDS} FROM runs {{}}"
     f" AND pool = :pool AND namespace = :namespace AND endpoint = :endpoint AND {IN_RANGE}"
 )
 # A Pending run's revision is that of its last attempt or its creation.
@@ -96,7 +98,7 @@ def find_deliverable(
     found: list[Claimable] = []
     free, productive = dict(free_slots), 0
     for key, endpoint in _open_endpoints(scan, demand, latest):
-        limit = min(endpoint.places, _endpoint_slot_share(endpoint, free[key[0]])) - endpoint.held
+        limit = min(endpoint.places, endpoint_slot_share(endpoint, free[key[0]])) - endpoint.held
         takers = demand.takers(*key[:2])
         if min(limit, takers.slots) > 0 and (
             runs := _ready_deliveries(scan, key, demand.lanes, endpoint, limit, takers)
@@ -113,7 +115,7 @@ def _among(lanes: Collection[Lane], all_deliveries: str) -> str:
     return pending_in(Lane.NOTIFICATION) if lanes == ONLY_NOTIFICATIONS else all_deliveries
 
 
-def _endpoint_slot_share(endpoint: Endpoint, free_slots: int) -> int:
+def endpoint_slot_share(endpoint: Endpoint, free_slots: int) -> int:
     """Return the worker slots that one endpoint may use: half of those that others do not hold, but at least one.
 
     This leaves capacity for others while a dead endpoint's requests time out.
@@ -153,9 +155,12 @@ def _due(scan: Scan, key: EndpointKey, lane: Lane, limit: int, takers: Takers) -
     def examine(
         start: Position, stop: Position, causes: Causes
     ) -> Iterator[tuple[Position, Claimable | Obstacle | None]]:
-        for at_ms, run_id, is_free, is_in_order, *fields in scan.read_range(query, values, start, stop, limit):
+        for row in scan.read_range(query, values, start, stop, limit):
+            at_ms, run_id, is_ungrouped, is_free, is_in_order, *fields = row
             run = _delivery(key, fields, limit)
-            if not is_free:
+            if not is_ungrouped:
+                yield (at_ms, run_id), Obstacle()
+            elif not is_free:
                 causes.held.add(run.schedule_id)
                 yield (at_ms, run_id), Obstacle()
             else:  # an alert that waits for an earlier one is not set aside, because its own row will not change

@@ -16,7 +16,6 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.access.permissions import require_access
 from fencepost.runner.management.api.replies import refusal_problem
-from fencepost.runner.management.definitions.policies import MAX_INTEGER
 from fencepost.runner.management.deployment.ownership import named_namespaces, used_namespaces
 from fencepost.runner.management.deployment.validation import invalid_item
 from fencepost.runner.schedule_spec import FullName
@@ -85,7 +84,7 @@ def _pruning(options: ApplyQuery, body: ApplyBody, principal: Principal) -> Prun
 
 
 def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool = False) -> None:
-    """Check an apply's permissions, and reject an empty body, duplicate names and excessive pool limits.
+    """Check an apply's permissions, and reject an empty body and duplicate names.
 
     Raises:
         Problem: 403 or 422, naming the first invalid item.
@@ -106,9 +105,6 @@ def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool =
     _require_unique("pool", [pool.name for pool in body.pools])
     _require_unique("schedule or rule", list(map("/".join, (*schedules, *rules))))
     _require_unique("endpoint", list(map("/".join, endpoints)))
-    for pool in body.pools:
-        if pool.limit > MAX_INTEGER:
-            raise invalid_item(f"pool {pool.name}", f"limit {pool.limit} is too large; the maximum is {MAX_INTEGER}")
 
 
 def _require_unique(kind: str, names: Sequence[str]) -> None:

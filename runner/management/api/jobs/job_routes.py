@@ -253,6 +253,7 @@ def job_form(
         task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
         endpoint=spec.delivery_endpoint,
         pool=spec.pool if run is None else run.pool,
+        group=spec.group,
         deadline_s=None if spec.deadline_s == NO_DEADLINE_S else spec.deadline_s,
         retention_s=spec.retention_s,
         on_unknown=None if spec.is_delivery else spec.on_unknown,

@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.outstanding import resolved, unsuccessful
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs
+from fencepost.runner.checkpoint.tables.runs.grouped import with_effective_release
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.checkpoint.tables.status import open_failures
@@ -153,7 +154,7 @@ def follows_done_work(db: sqlite3.Connection, record: Run | SkipRange) -> bool:
 def _needs_attestation(db: sqlite3.Connection, run_id: str) -> bool:
     """A released attempt blocks nothing. But after a restore, a later attempt of its run may be running anywhere."""
     generation = queries.head(db).generation
-    attestable = filter(is_attestable, queries.attempts(db, run_id))
+    attestable = (with_effective_release(db, each) for each in queries.attempts(db, run_id) if is_attestable(each))
     return any(not each.released or each.generation < generation for each in attestable)
 
 

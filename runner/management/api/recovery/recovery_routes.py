@@ -36,6 +36,7 @@ from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.checkpoint.tables.recovery.attestable import FIRST_CURSOR, Cursor
+from fencepost.runner.checkpoint.tables.runs.grouped import with_effective_release
 from fencepost.runner.checkpoint.tables.schedules.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -149,7 +150,7 @@ def list_attestable(
     for attempt in attempts:
         if (run := queries.run(db, attempt.run_id)) is None or not may_access(principal, run.namespace):
             continue
-        (redacted,) = redact_output(principal, run, [attempt])
+        (redacted,) = redact_output(principal, run, [with_effective_release(db, attempt)])
         zones = timezones(db, {run.schedule_id})
         since_ms = attestable.last_transition_ms(db, attempt)
         form = unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation)

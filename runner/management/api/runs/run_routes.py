@@ -39,7 +39,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.recovery.time_jumps import present_ms
-from fencepost.runner.checkpoint.tables.runs import slot_queue
+from fencepost.runner.checkpoint.tables.runs import grouped, slot_queue
 from fencepost.runner.checkpoint.tables.runs.history import Bucket, HistoryCount
 from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_history, page_of_outstanding
 from fencepost.runner.checkpoint.tables.runs.selection import Selection
@@ -98,6 +98,7 @@ from fencepost.runner.management.forms.lost_work import never_launched
 from fencepost.runner.management.forms.periods import explained_period
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.runs import as_still_running, event_form, range_form, run_form, show_form
+from fencepost.runner.management.forms.throttled import throttled_waiting_reason
 from fencepost.runner.management.forms.webhooks.endpoints import endpoint_waiting_reason
 from fencepost.runner.workers.attempt_history import retried_failures
 from fencepost.runner.workers.repeated_losses import was_lost_twice
@@ -321,7 +322,7 @@ def run_details(
     db, schedule, stored = commit.cache.db, commit.cache.schedule_of(run), commit.cache.attempts(run.run_id)
     has_evidence = may_read_output(principal, run)
     shown = [event_form(each, (run.namespace, run.schedule), with_evidence=has_evidence) for each in events[:MAX_ROWS]]
-    attempts = redact_output(principal, run, stored)
+    attempts = [grouped.with_effective_release(db, each) for each in redact_output(principal, run, stored)]
     will_retry = is_retried_once_attested(commit, run)
     is_finished = run.state in TERMINAL  # a later edit did not decide its result
     idempotent = run.idempotent if is_finished else effective_idempotent(run, schedule.spec)
@@ -377,6 +378,7 @@ def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarg
         slot_run_id=holder,
         first_queued=first,
         pool=None if run.is_notification else queries.pool(db, run.pool),
+        throttled=throttled_waiting_reason(db, run),
         now_ms=now_ms,
         problem=problem,
         shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.status.run_totals import scan_pending
 from fencepost.runner.owner.stranded import Survey
@@ -38,11 +39,13 @@ def scan_pool_load(survey: Survey | None, namespaces: Collection[str] | None) ->
     if survey is None:
         return PoolLoad(pending, running, None)
     ready = _ready_by_pool(db, survey, namespaces)
-    startable = {}
+    startable, throttles = {}, Throttles.as_stored(db)
     for pool in queries.pools(db):
         if pool.name in running:
             still_ready = min(ready[pool.name], pending.get(pool.name, 0))  # the survey is some seconds old
-            startable[pool.name] = min(still_ready, max(0, pool.limit - pool.held))
+            startable[pool.name] = min(
+                still_ready, max(0, min(pool.limit - pool.held, throttles.of_pool(pool.name).free))
+            )
     return PoolLoad(pending, running, startable)
 
 

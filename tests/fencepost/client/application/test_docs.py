@@ -51,30 +51,3 @@ def test_the_how_to_repeats_no_effect_of_a_charge_or_of_another_task(monkeypatch
     exec(example, {"client": client, "timedelta": timedelta})
     client.advance(1)
     assert sorted(effects) == ["billing.charge", "billing.refund"]
-
-
-def test_the_recipe_runs_one_job_per_key_and_the_last_run_sees_the_last_edit(monkeypatch):
-    for name in ("_tasks", "_isolated", "_hooks"):
-        monkeypatch.setattr(f"fencepost.worker.task.{name}", {})
-    versions, events = {1: 0, 2: 0}, []
-
-    def edit(document):
-        versions[document] += 1
-        recipe["request_sync"](client, document)
-
-    @fencepost.task("docs.sync")
-    def sync(document: int):
-        events.append(f"start {document} at version {versions[document]}")
-        if len(events) == 1:
-            for each in (1, 1, 1, 2):
-                edit(each)
-            client.advance("2h")  # starts whatever may run beside this one, and outlasts the default catch-up window
-        events.append(f"end {document}")
-
-    page = (ROOT / "docs/jobs/limit-concurrency.md").read_text()
-    client, recipe = fencepost.testing.Client(), {"fencepost": fencepost, "sync": sync}
-    exec(re.search(r"(?s)## One running job per key.*?```python\n(.*?)```", page)[1], recipe)
-    edit(1)
-    client.advance()
-    assert events == ["start 1 at version 1", "start 2 at version 1", "end 2", "end 1", "start 1 at version 4", "end 1"]
-    assert list(client.runs(outstanding=True)) == []

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import PoolSpec, Retry
+from fencepost.runner.schedule_spec import PoolSpec, Retry, Throttle
 from fencepost.worker.protocol import CannotTell
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
 
@@ -82,6 +82,17 @@ def test_a_released_run_is_pruned_but_a_held_unknown_run_is_not() -> None:
         driver.now_ms = DAY_MS
         schedule = queries.schedule_named(driver.db, "demo", "tick")
         assert schedule is not None
+        driver.do(Prune(schedule.schedule_id, DAY_MS, 100))
+        assert (queries.run(driver.db, run_id) is not None) is stays
+
+
+def test_a_released_run_is_kept_while_it_occupies_a_slot_of_its_group() -> None:
+    driver, run_id = released(group="a", retention_s=3_600)
+    driver.now_ms = DAY_MS
+    schedule = queries.schedule_named(driver.db, "demo", "tick")
+    assert schedule is not None
+    for pool, stays in ((PoolSpec("one", 1, Throttle(group_limit=1)), True), (PoolSpec("one", 1), False)):
+        assert driver.apply(pools=(pool,)).kind == "done"
         driver.do(Prune(schedule.schedule_id, DAY_MS, 100))
         assert (queries.run(driver.db, run_id) is not None) is stays
 

@@ -135,7 +135,10 @@ def test_every_step_of_a_scan_is_an_index_seek() -> None:
         return [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
 
     concurrent, heads = plan(waiting._CONCURRENT), plan(waiting._HEADS)
-    assert "runs_by_needs (<expr>=? AND (not_before_ms,run_id)>(?,?) AND (not_before_ms,run_id)<(?,?))" in concurrent[0]
+    assert (
+        "runs_by_task_queue (<expr>=? AND (not_before_ms,run_id)>(?,?) AND (not_before_ms,run_id)<(?,?))"
+        in concurrent[0]
+    )
     assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in heads) == 2, (
         "the head of a queue is found by an index seek"
     )
