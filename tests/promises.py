@@ -312,6 +312,16 @@ def check_delivery_delay(waited_s: float, limit_s: float) -> Iterator[str]:
         yield "invariant 24: a valid delivery waits although its receiver is healthy"
 
 
+def check_group_limit(running: int, limit: int) -> Iterator[str]:
+    if running > limit:
+        yield f"invariant 36: {running} attempts run at once, under a limit of {limit}"
+
+
+def check_rate(permits: int, allowed: int) -> Iterator[str]:
+    if permits > allowed:
+        yield f"invariant 37: {permits} permits in one window, under a rate of {allowed}"
+
+
 def check_idle_slot(idle_s: float, limit_s: float) -> Iterator[str]:
     """Yield a violation if a slot that is not reserved has stayed free for too long while a job waited for one."""
     if idle_s > limit_s:

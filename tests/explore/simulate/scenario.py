@@ -31,6 +31,8 @@ from tests.explore.simulate.delays.plans import draw_delays
 from tests.explore.simulate.delays.scenario import DelayScenario
 from tests.explore.simulate.edits.plans import draw_edits
 from tests.explore.simulate.edits.scenario import EditScenario
+from tests.explore.simulate.groups.plans import draw_groups
+from tests.explore.simulate.groups.scenario import GroupScenario
 from tests.explore.simulate.healing import Healing
 from tests.explore.simulate.jobs.plans import draw_jobs
 from tests.explore.simulate.jobs.scenario import JobScenario
@@ -61,6 +63,7 @@ DRAW = {
     "faults": lambda seed: with_command_bank(draw(seed)),
     "jobs": lambda seed: with_cache_size(with_payments(draw_jobs(seed))),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
+    "groups": lambda seed: with_cache_size(draw_groups(seed)),
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
     "chains": lambda seed: with_cache_size(draw_chains(seed)),
     "retimings": lambda seed: with_cache_size(draw_retimings(seed)),
@@ -81,6 +84,7 @@ _SCENARIOS = {
     "operations": Scenario,
     "jobs": JobScenario,
     "backlog": BacklogScenario,
+    "groups": GroupScenario,
     "edits": EditScenario,
     "chains": ChainScenario,
     "retimings": RetimingScenario,

@@ -17,6 +17,7 @@ from tests.explore.simulate.chains.oracle import Oracle as ChainOracle
 from tests.explore.simulate.dates.oracle import Oracle as DateOracle
 from tests.explore.simulate.delays.oracle import Oracle as DelayOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
+from tests.explore.simulate.groups.oracle import Oracle as GroupOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
 from tests.explore.simulate.pairs.oracle import Oracle as PairOracle
@@ -31,12 +32,13 @@ from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (10, 49)))
-LONG = ("bursts", "backlog", "alerts", "overload", "dates", "careless", "paydays", "recoveries")
+LONG = ("bursts", "backlog", "groups", "alerts", "overload", "dates", "careless", "paydays", "recoveries")
 SAVED_PLANS = [pytest.param(path, id=path.stem) for path in sorted(simulate.REGRESSIONS.glob("*.json"))]
 PLANTED_IN = {
     "operations": OperationsOracle,
     "jobs": JobOracle,
     "backlog": BacklogOracle,
+    "groups": GroupOracle,
     "alerts": AlertOracle,
     "edits": EditOracle,
     "chains": ChainOracle,

@@ -17,6 +17,7 @@ SEEDS = {
     "operations": 60,
     "jobs": 60,
     "backlog": 20,
+    "groups": 100,
     "alerts": 40,
     "edits": 40,
     "chains": 40,
