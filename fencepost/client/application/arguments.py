@@ -7,9 +7,9 @@ from typing import Final, TypeAlias, get_args
 
 from fencepost.client.application.encoding.task_arguments import base64_arguments, encode_arguments
 from fencepost.client.application.encoding.unset_fields import with_unset_fields
-from fencepost.client.application.encoding.values import keeping_order, to_json
 from fencepost.client.application.task_call import TaskCall, check_current, check_task, encoded_arguments
 from fencepost.models.outstanding.resolutions import Decision
+from fencepost.worker.engine.python_tasks.encoding.values import keeping_order, to_json
 from fencepost.worker.task_policy import duration_seconds, exception_names
 
 Duration: TypeAlias = timedelta | float | str

@@ -17,10 +17,10 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.encoding.task_arguments import base64_arguments
-from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.schedule_options import ScheduleOptions
 from fencepost.client.application.task_call import TaskCall, is_replaced
 from fencepost.errors import InputError, InputErrors
+from fencepost.worker.engine.python_tasks.encoding.values import to_json
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,6 @@ from fencepost.client.application.arguments import (
     with_durations,
     without_none,
 )
-from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.errors import OutcomeUnknown
 from fencepost.client.application.options import JobOptions, WebhookOptions
 from fencepost.client.application.retries import refusal_of
@@ -23,6 +22,7 @@ from fencepost.client.application.task_call import TaskCall
 from fencepost.client.messages import Steps
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.jobs import BASE64_NOT_DECODED, MAX_SUBMITTED, JobChanged, JobName, SubmissionResult
+from fencepost.worker.engine.python_tasks.encoding.values import to_json
 from fencepost.worker.task_policy import with_task_defaults
 
 MAX_BATCH_BYTES: Final = MAX_BODY_BYTES // 2

@@ -11,7 +11,7 @@ import msgspec
 from fencepost.client.application.encoding.imported_task import imported_task
 from fencepost.client.application.encoding.task_arguments import encode_arguments
 from fencepost.client.application.encoding.unset_fields import with_unset_fields
-from fencepost.client.application.encoding.values import to_json
+from fencepost.worker.engine.python_tasks.encoding.values import to_json
 from fencepost.worker.protocol.call_limits import find_oversized_arguments, find_oversized_defaults, find_unstorable
 from fencepost.worker.protocol.targets import LARGEST, SharedDefaults, TaskTarget
 from fencepost.worker.task import Function, Run, registered

@@ -9,7 +9,7 @@ import pytest
 
 import fencepost
 from fencepost.client.application.arguments import to_call
-from fencepost.client.application.encoding.values import to_json
+from fencepost.worker.engine.python_tasks.encoding.values import to_json
 from fencepost.worker.engine.python_tasks.signature import BadArguments, signatures
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments

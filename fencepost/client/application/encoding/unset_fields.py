@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.client.application.encoding.values import (
+from fencepost.worker.engine.python_tasks.encoding.values import (
     Encoded,
     Key,
     encode,

@@ -11,7 +11,6 @@ import msgspec
 from fencepost.client import api
 from fencepost.client.application.arguments import to_webhook_body, without_none
 from fencepost.client.application.change_warnings import log_warnings
-from fencepost.client.application.encoding.values import equals_json
 from fencepost.client.application.errors import Conflict, NotDone, OutcomeUnknown, Refused
 from fencepost.client.application.operations.base import BaseOperations, Page, Pages, read_rows
 from fencepost.client.application.options import Filters, JobOptions, WebhookOptions, filter_query
@@ -42,6 +41,7 @@ from fencepost.models.jobs import (
     JobOrder,
     describe_unsuccessful_duplicate,
 )
+from fencepost.worker.engine.python_tasks.encoding.values import equals_json
 
 # ruff: noqa: A002 - `id` is a released parameter name
 

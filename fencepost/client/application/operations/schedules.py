@@ -24,7 +24,6 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.change_warnings import log_notes, log_unfinished_runs
-from fencepost.client.application.encoding.values import to_json
 from fencepost.client.application.operations.base import BaseOperations, Page, Pages, read_rows
 from fencepost.client.application.results import (
     ApplyResult,
@@ -62,6 +61,7 @@ from fencepost.models.schedules import (
     EnableBody,
     ManualBody,
 )
+from fencepost.worker.engine.python_tasks.encoding.values import to_json
 from fencepost.worker.task_policy import with_task_defaults
 
 

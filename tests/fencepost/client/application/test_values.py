@@ -18,14 +18,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fencepost.client.application.encoding.task_arguments import _parts, encode_arguments
-from fencepost.client.application.encoding.values import equals_json, to_json
+from fencepost.client.application.encoding.task_arguments import encode_arguments
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.models.jobs import JobBody
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.workers.task_fit import first_argument_error
 from fencepost.worker import task as registry
+from fencepost.worker.engine.python_tasks.encoding.annotated import _parts
+from fencepost.worker.engine.python_tasks.encoding.values import equals_json, to_json
 from fencepost.worker.engine.python_tasks.signature import signatures
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.argument_fit import EXACT, Fit, fit_arguments

@@ -17,7 +17,7 @@ from uuid import UUID
 
 import msgspec
 
-from fencepost.client.application.encoding.values import describe_altered, is_model
+from fencepost.worker.engine.python_tasks.encoding.values import describe_altered, is_model
 from fencepost.worker.unpatched_dates import DATE_CLASSES
 
 # ruff: noqa: ANN401 - an argument can be anything
@@ -64,7 +64,7 @@ def first_change(sent: Any, received: Any, *, is_input: bool = False) -> Change 
         return None if is_input or sent == received else Change(sent, received)
     if is_input and type(sent) is not type(received) and getattr(received, "__pydantic_root_model__", False):
         received = received.root
-    if isinstance(sent, Mapping) or _fields_of(sent) is not None:
+    if isinstance(sent, Mapping) or fields_of(sent) is not None:
         return _change_in_object(sent, received, is_input=is_input)
     if _are_comparable_sequences(sent, received, is_input=is_input):
         changes = (first_change(one, other, is_input=is_input) for one, other in zip(sent, received, strict=True))
@@ -110,7 +110,7 @@ def _change_in_object(sent: Any, received: Any, *, is_input: bool) -> Change | N
     is_same_kind = isinstance(received, Mapping) if is_dictionary else type(sent) is type(received)
     if not is_same_kind and not (is_input and type(received) not in _JSON_TYPES):
         return None if is_input and is_plain_json(sent) else Change(sent, received)
-    members, arrived = (each if isinstance(each, Mapping) else _fields_of(each) or {} for each in (sent, received))
+    members, arrived = (each if isinstance(each, Mapping) else fields_of(each) or {} for each in (sent, received))
     is_input = is_input and (is_dictionary or not is_same_kind)  # an instance of the declared class is not input
     for key, each in members.items():
         if key in arrived:
@@ -125,7 +125,7 @@ def _change_in_object(sent: Any, received: Any, *, is_input: bool) -> Change | N
     return None if is_input or len(members) == len(arrived) else Change(sent, received)
 
 
-def _fields_of(value: Any) -> dict[str, object] | None:
+def fields_of(value: Any) -> dict[str, object] | None:
     """Return the fields of a pydantic model, dataclass, `Struct` or attrs class; None for any other value."""
     if is_model(value):
         # A private attribute that equals only itself, such as a lock, is not data.
@@ -182,7 +182,7 @@ def _annotation(value: Any) -> str | None:
     if isinstance(value, Enum):
         is_declarable = {type(each.value) for each in type(value)} in ({str}, {int})
         return type(value).__name__ if is_declarable else None
-    if isinstance(value, _DECLARABLE) or _fields_of(value) is not None or hasattr(value, "_fields"):
+    if isinstance(value, _DECLARABLE) or fields_of(value) is not None or hasattr(value, "_fields"):
         return _class_of(value).__name__
     if isinstance(value, Mapping):
         keys, members = _common_annotation(value), _common_annotation(value.values())

@@ -1,0 +1,1 @@
+"""Encodes the arguments and results of tasks, so that their annotations restore the same values."""
