@@ -11,10 +11,10 @@ _Limit = Annotated[int, Meta(ge=0, le=10**12)]
 
 
 class JobQuotaForm(Struct, frozen=True, forbid_unknown_fields=True):
-    """An entry of `[job_quota]`: the number of retained jobs, and the size of their targets."""
+    """An entry of `[job_quota]`: the number of retained jobs, and the size of their targets and results."""
 
     jobs: _Limit | None = None  # Retained jobs, finished ones included.
-    mib: _Limit | None = None  # Total size of their arguments and bodies.
+    mib: _Limit | None = None  # Total size of their arguments, bodies and results.
 
 
 @dataclass(frozen=True, slots=True)

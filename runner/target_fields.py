@@ -52,6 +52,7 @@ FIELD_ROLES: Final[Mapping[Kind, Mapping[str, Role]]] = {
         "unset": Role.SETTING,
         "defaults": Role.SETTING,
         "base64_args": Role.SETTING,
+        "store_result": Role.SETTING,  # no schedule has it
         "timeout_ms": Role.LIMIT,
         "retry_on": Role.LIMIT,
     },

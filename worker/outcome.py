@@ -10,9 +10,10 @@ The ledger stores both classes, so their field names are part of its format. Tim
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.worker.protocol import INTERRUPTED, MAX_TAIL_BYTES
+from fencepost.worker.protocol.returned import Returned
 
 RESULT_LOST: Final = "result_lost"
 """The `reason` of a pod that stopped by itself and left no result. Only the fact that it stopped is stored."""
@@ -56,6 +57,7 @@ class Outcome(Struct, frozen=True):
             task declares `idempotent=False` and did not ask for a retry.
         failure_kind: as in `protocol.Finish`, like `forbids_repeat`, `retry_request`, `killed_processes` and
             `stop_cause`.
+        returned: likewise. The ledger keeps it only until the report is acknowledged.
     """
 
     succeeded: bool
@@ -80,6 +82,7 @@ class Outcome(Struct, frozen=True):
     retry_request: str | None = None
     killed_processes: int = 0
     stop_cause: str | None = None
+    returned: Returned | UnsetType = UNSET
 
     @property
     def is_interrupted(self) -> bool:

@@ -66,7 +66,12 @@ def task_parameters(name: str, function: Function) -> TaskParameters:
 
 
 def declared_parameters(name: str, function: Function) -> list[inspect.Parameter]:
-    """Return all parameters, without evaluating quoted annotations. A wrapper that names them overrides what it wraps.
+    """Return all parameters, or raise as `declared_signature`."""
+    return list(declared_signature(name, function).parameters.values())
+
+
+def declared_signature(name: str, function: Function) -> inspect.Signature:
+    """Read a signature, without evaluating quoted annotations. A wrapper that names parameters overrides what it wraps.
 
     Raises TypeError if the function has no signature.
     """
@@ -75,10 +80,9 @@ def declared_parameters(name: str, function: Function) -> list[inspect.Parameter
     try:
         # This evaluates the annotations, and the function keeps the result.
         with real_date_classes(), unpatched_globals(function_namespace(function)):
-            signature = inspect.signature(function, follow_wrapped=forwards, annotation_format=Format.FORWARDREF)
+            return inspect.signature(function, follow_wrapped=forwards, annotation_format=Format.FORWARDREF)
     except (ValueError, TypeError) as fault:
         raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
-    return list(signature.parameters.values())
 
 
 def require_parameter_imports(task: str, parameter: inspect.Parameter, namespace: Namespace) -> None:

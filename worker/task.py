@@ -106,6 +106,7 @@ class Run:
     _excused_delay_ms: int | None = field(default=None, repr=False, compare=False)
     _idempotent: bool | None = field(default=None, repr=False, compare=False)
     _arguments: Mapping[str, object] = field(default_factory=dict, repr=False, compare=False)
+    _store_result: bool = field(default=False, repr=False, compare=False)
 
     @property
     def local_time(self) -> datetime:
@@ -199,6 +200,11 @@ def arguments_of(run: Run) -> Mapping[str, object]:
     return run._arguments  # noqa: SLF001 - hidden from task authors
 
 
+def stores_result(run: Run) -> bool:
+    """Return whether a run's call or its task declares `store_result`."""
+    return run._store_result or policy_of(run.task).store_result  # noqa: SLF001 - hidden from task authors
+
+
 def idempotent_setting(run: Run) -> bool | None:
     """Return a run's setting at its claim, unless the task declares False. Only the cluster can allow a retry."""
     return False if policy_of(run.task).idempotent is False else run._idempotent  # noqa: SLF001 - hidden from task authors
@@ -289,6 +295,7 @@ def task[F: Callable[..., object]](
     idempotent: bool | None = None,
     pool: str | None = None,
     on_unknown: Literal["hold", "prove", "release"] | None = None,
+    store_result: bool = False,
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
@@ -310,6 +317,7 @@ def task[F: Callable[..., object]](
             is retried, and no job or schedule can override that.
         pool: the pool of its jobs and schedules, unless they name another one than `default`. An operator defines it.
         on_unknown: the default of that setting of a job or schedule.
+        store_result: keep the return value of each one-off job, for `Job.result`.
 
     Raises:
         ValueError: an argument is invalid, or another function has the name.
@@ -321,7 +329,14 @@ def task[F: Callable[..., object]](
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
     policy = build_policy(
-        name, retry, retry_on, timeout, required=required, required_within=required_within, idempotent=idempotent
+        name,
+        retry,
+        retry_on,
+        timeout,
+        required=required,
+        required_within=required_within,
+        idempotent=idempotent,
+        store_result=store_result,
     )
     policy = with_placement(policy, name, pool, on_unknown)
 

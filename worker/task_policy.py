@@ -76,6 +76,7 @@ class TaskPolicy:
     required_within: str | None = None
     pool: str | None = None
     on_unknown: str | None = None
+    store_result: bool = False
 
     @property
     def defaults(self) -> tuple[str, ...]:
@@ -99,14 +100,13 @@ def build_policy(
     required: object = None,
     required_within: object = None,
     idempotent: object = None,
+    store_result: object = None,
 ) -> TaskPolicy:
     """Check the types of `@task`'s arguments, or raise TypeError or ValueError. Ranges are checked on submission."""
     if not isinstance(retry, Mapping | None):
         raise TypeError(f'task {task}: retry must be a dictionary, such as {{"attempts": 5}}, not {retry!r}')
-    if not isinstance(required, bool | None):
-        raise TypeError(f"task {task}: required must be True, False or None, not {required!r}")
-    if not isinstance(idempotent, bool | None):
-        raise TypeError(f"task {task}: idempotent must be True, False or None, not {idempotent!r}")
+    required, idempotent = _checked_flag(task, "required", required), _checked_flag(task, "idempotent", idempotent)
+    store_result = _checked_flag(task, "store_result", store_result)
     if required_within is not None:
         if required is False:
             raise ValueError(f"task {task}: required_within applies only to required work; remove it or required=False")
@@ -122,7 +122,15 @@ def build_policy(
     timeout_text = None if timeout is None else _duration_text(f"task {task}: timeout", timeout)
     exceptions = None if retry_on is None else _exception_classes(f"task {task}: retry_on", retry_on)
     within_text = None if required_within is None else _duration_text(f"task {task}: required_within", required_within)
-    return TaskPolicy(table, exceptions, timeout_text, required, idempotent, within_text)
+    return TaskPolicy(
+        table, exceptions, timeout_text, required, idempotent, within_text, store_result=bool(store_result)
+    )
+
+
+def _checked_flag(task: str, name: str, value: object) -> bool | None:
+    if not isinstance(value, bool | None):
+        raise TypeError(f"task {task}: {name} must be True, False or None, not {value!r}")
+    return value
 
 
 def with_placement(policy: TaskPolicy, task: str, pool: str | None, on_unknown: str | None) -> TaskPolicy:

@@ -1215,6 +1215,9 @@ components:
           type: integer
           minimum: 0
           maximum: 9007199254740991
+        returned:
+          description: the value of a job's task that has succeeded and stores its result.
+          $ref: '#/components/schemas/Returned'
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object
@@ -2350,6 +2353,38 @@ components:
             maximum: 9007199254740991
           - type: 'null'
           default: null
+    Returned:
+      description: A task's return value, or the reason why it cannot be stored. Neither affects the attempt's outcome.
+      type: object
+      required: []
+      properties:
+        value:
+          description: JSON text, of at most 64 KiB in UTF-8. The owner replaces any other text with a `problem`.
+          type: string
+          maxLength: 1048576
+          default: ''
+        type:
+          description: names the member of the return annotation that the value has; absent if the task declares
+            none.
+          anyOf:
+          - type: string
+            maxLength: 256
+          - type: 'null'
+          default: null
+        problem:
+          description: '`too_large`, `not_encodable` or `over_quota`. There is then no `value`.'
+          anyOf:
+          - type: string
+            maxLength: 64
+          - type: 'null'
+          default: null
+        detail:
+          description: explains `not_encodable`. It may quote the value.
+          anyOf:
+          - type: string
+            maxLength: 1024
+          - type: 'null'
+          default: null
     RollbackProof:
       description: Why a worker is certain that the cluster has lost history.
       type: object
@@ -2589,6 +2624,10 @@ components:
           type: array
           items:
             type: string
+        store_result:
+          description: 'only for a one-off job: store the return value, even on a worker whose task does not declare
+            that. Default: as the task declares.'
+          type: boolean
     ValueType:
       description: One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
       type: object

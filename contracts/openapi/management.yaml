@@ -8147,6 +8147,9 @@ components:
         group:
           description: present if the submission named one.
           type: string
+        result:
+          description: present if the job is Succeeded, its task stored a result, and `call` is not null.
+          $ref: '#/components/schemas/ResultForm'
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -10372,6 +10375,33 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
+    ResultForm:
+      description: What the task of a Succeeded job returned, or why that was not stored.
+      type: object
+      properties:
+        value:
+          description: any JSON value; null if there is a `problem`.
+        type:
+          description: the member of the task's return annotation that the value has, such as `Cart`; null without
+            an annotation.
+          type:
+          - string
+          - 'null'
+        problem:
+          description: '`too_large`, `not_encodable` or `over_quota`; null if the value was stored.'
+          type:
+          - string
+          - 'null'
+        detail:
+          description: explains the problem.
+          type:
+          - string
+          - 'null'
+      required:
+      - value
+      - type
+      - problem
+      - detail
     RetiredIncarnation:
       description: A worker process that may launch nothing more.
       type: object
@@ -12538,6 +12568,10 @@ components:
           type: array
           items:
             type: string
+        store_result:
+          description: 'only for a one-off job: store the return value, even on a worker whose task does not declare
+            that. Default: as the task declares.'
+          type: boolean
     TriggerBody:
       description: A trigger; set exactly one of `cron`, `every_s` and `at`.
       type: object

@@ -18,7 +18,7 @@ from fencepost.console.context import MissingParameter, Params
 from fencepost.console.controls import strip_controls
 from fencepost.console.dialogs.run_again import dialog_fields, run_button
 from fencepost.console.panels.causes import run_time
-from fencepost.console.panels.jobs import job_arguments, job_note, job_url, split_job_name, work_name
+from fencepost.console.panels.jobs import job_arguments, job_note, job_result, job_url, split_job_name, work_name
 from fencepost.console.panels.output import plain
 from fencepost.console.panels.run_rows import describe_contradiction, describe_skip
 from fencepost.console.panels.tasks import task_bars, task_url
@@ -55,7 +55,11 @@ class Renderer:
         )
         self._templates.globals.update(shared, duration=duration, static=static, run_time=run_time, plural=plural)
         self._templates.globals.update(
-            job_arguments=job_arguments, job_note=job_note, job_url=job_url, split_job_name=split_job_name
+            job_arguments=job_arguments,
+            job_note=job_note,
+            job_result=job_result,
+            job_url=job_url,
+            split_job_name=split_job_name,
         )
         self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
         self._templates.globals.update(run_button=run_button, dialog_fields=dialog_fields, skip_reason=describe_skip)

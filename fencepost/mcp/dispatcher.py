@@ -79,7 +79,9 @@ class Dispatcher:
             return self._pager.first_part(_attestation_proposal(show_result, arguments["attempt"], self._recovery_hint))
         credential = {"config": str(self._recovery)} if tool is ATTEST_TOOL else {}
         result = self._execute(tool.command, {**arguments, **credential})
-        if name == "why" and len(result.get("answer", ())) > MAX_UNGROUPED_ROWS:
+        if name == "why" and isinstance(result.get("answer"), dict):  # of a one-off job
+            result["answer"] = _without_details(result["answer"])
+        elif name == "why" and len(result.get("answer", ())) > MAX_UNGROUPED_ROWS:
             result["answer"] = _group_occurrences(result["answer"])
         if name == "events" and "answer" in result:
             result["answer"] = [*map(_without_definition, result["answer"])]
@@ -105,8 +107,8 @@ def _without_definition(event: dict[str, Any]) -> dict[str, Any]:
 
 
 def _without_details(item: dict[str, Any]) -> dict[str, Any]:
-    """Hide a job's arguments, which an agent may not read, and omit what `show` returns."""
-    return {name: value for name, value in item.items() if name not in {"call", "run", "skip"}}
+    """Hide a job's arguments and result, which an agent may not read, and omit what `show` returns."""
+    return {name: value for name, value in item.items() if name not in {"call", "result", "run", "skip"}}
 
 
 def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -1,7 +1,7 @@
 """Requests and responses for one-off jobs (docs/reference/jobs.md)."""
 
 from collections.abc import Collection
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -108,6 +108,22 @@ class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     delay_ms: Annotated[int, Meta(ge=0)] | None = None
 
 
+class ResultForm(Struct, frozen=True, kw_only=True):
+    """What the task of a Succeeded job returned, or why that was not stored.
+
+    Attributes:
+        value: any JSON value; null if there is a `problem`.
+        type: the member of the task's return annotation that the value has, such as `Cart`; null without an annotation.
+        problem: `too_large`, `not_encodable` or `over_quota`; null if the value was stored.
+        detail: explains the problem.
+    """
+
+    value: Any = None
+    type: str | None = None
+    problem: str | None = None
+    detail: str | None = None
+
+
 class JobForm(Struct, frozen=True, kw_only=True):
     """A one-off job.
 
@@ -136,6 +152,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         required_within_s: present if the submission set it.
         required_by_default: present if it is required without declaring that.
         group: present if the submission named one.
+        result: present if the job is Succeeded, its task stored a result, and `call` is not null.
     """
 
     namespace: str
@@ -165,6 +182,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     required_within_s: int | UnsetType = UNSET
     required_by_default: bool | UnsetType = UNSET
     group: str | UnsetType = UNSET
+    result: ResultForm | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

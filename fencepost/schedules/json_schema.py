@@ -47,6 +47,7 @@ def schedule_file_schema() -> Schema:
     tables["CommandTarget"]["description"] = "A command to run on a worker's host."
     tables["CommandTarget"]["properties"]["shell"] = {"type": "string", "description": "command line for `sh -c`."}
     tables["TaskTarget"]["properties"]["args"]["type"] = ["object", "string"]
+    del tables["TaskTarget"]["properties"]["store_result"]  # only for one-off jobs
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "Fencepost schedule file",

@@ -66,7 +66,13 @@ class _SkippingOperations(Operations):
         return applied
 
     def poll[Status: (JobForm, ShowForm)](
-        self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
+        self,
+        call: Read[Status],
+        subject: str,
+        timeout: Duration | None,
+        *,
+        existed: bool = False,
+        through_unknown: bool = False,
     ) -> Steps[Status]:
         clock = self.worker.clock
         limit_ms = to_whole_units("timeout", timeout, per_second=1_000)
@@ -74,7 +80,7 @@ class _SkippingOperations(Operations):
         while True:
             yield 0.0
             try:
-                return (yield from super().poll(call, subject, 0, existed=existed))
+                return (yield from super().poll(call, subject, 0, existed=existed, through_unknown=through_unknown))
             except WaitTimeout as error:
                 existed, events = True, events + 1
                 if clock.now_ms >= until_ms:

@@ -3,11 +3,13 @@
 from collections.abc import Iterable
 from typing import Final, Literal, get_args
 
-from msgspec import UNSET
+from msgspec import UNSET, MsgspecError, json
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.stop_result import result_from_evidence
@@ -25,6 +27,7 @@ from fencepost.worker.protocol import (
     PermitRequest,
 )
 from fencepost.worker.protocol.history import HistoryMark
+from fencepost.worker.protocol.returned import MAX_RESULT_BYTES, NOT_ENCODABLE, TOO_LARGE, Returned
 
 AnswerKind = Literal["granted", "denied", "permit_exists", "fenced", "recorded", "evidence", "no_such_run"]
 
@@ -56,13 +59,30 @@ def fence_op(worker: str, request: FenceRequest) -> FenceOp:
     return FenceOp(request.binding.run_id, request.binding.attempt, "worker_asked", worker=worker)
 
 
-def report_op(worker: str, report: AnyReport) -> ReportOp:
+def report_op(worker: str, report: AnyReport, version: int = VERSION) -> ReportOp:
     """Build the op that records a report. A stop from a worker or ledger before 0.3 has its result only in its text."""
     if isinstance(report, ConfirmStopped) and report.result is UNSET:
         report = replace(report, result=result_from_evidence(report.evidence, report.exit_code))
     if isinstance(report, Finish):
         report = _with_cut_off(report)
+        if report.returned is not UNSET:
+            # The cluster must record the outcome even if its version cannot store the value.
+            is_kept = Feature.STORED_RESULTS.is_in(version)
+            report = replace(report, returned=_storable(report.returned) if is_kept else UNSET)
     return ReportOp(worker, report)
+
+
+def _storable(returned: Returned) -> Returned:
+    """Replace a value that is too large or unreadable with its problem. Denying the report would lose the success."""
+    if returned.problem is not None:
+        return replace(returned, value="")
+    if len(returned.value.encode()) > MAX_RESULT_BYTES:
+        return Returned(problem=TOO_LARGE)
+    try:
+        json.decode(returned.value)
+    except MsgspecError, RecursionError:
+        return Returned(problem=NOT_ENCODABLE, detail="the worker reported invalid JSON")
+    return returned
 
 
 def _with_cut_off(finish: Finish) -> Finish:

@@ -295,7 +295,8 @@ class Admission:
         await self._check_lineage(message)
         requests = message.permits or []
         denial = _screen_permits(owned, principal.name, message.number, requests)
-        reports = [report_op(principal.name, item) for item in message.items]
+        version = self._node.cluster_version
+        reports = [report_op(principal.name, item, version) for item in message.items]
         permits = [permit_op(principal, item) for item in requests] if denial is None else []
         with (
             self._reserve_queue(principal, len(reports) + len(permits)),

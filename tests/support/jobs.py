@@ -20,6 +20,14 @@ def submission(driver, job_id="Order-42", delay_ms=0, *, bounded=False, **fields
     return SubmitJob(driver.operation(key), replace(job_spec(body, 0), schedule_id=key), delay_ms, bounded)
 
 
+def succeed_with(driver, returned, job_id="Order-42", **fields):
+    """Submit a job, and report its success with this value."""
+    run_id = submit(driver, job_id, **fields).detail["run_id"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    driver.finish(run_id, exit_code=None, returned=returned)
+
+
 def submit(driver, *args, **fields):
     """Apply a `submission` with these arguments and return its result."""
     return driver.do(submission(driver, *args, **fields))

@@ -51,6 +51,10 @@ def task_returns_before_its_thread_ends():
     driver.report(Accept, run_id, execution_id="leftover work", started_ms=0, evidence="the function returned")
 
 
+def job_is_submitted_under_a_quota():
+    submit(webhook_checkpoint(spec()), bounded=True)
+
+
 def times_change_after_an_outdated_review():
     driver = webhook_checkpoint(spec())
     driver.do(Apply(driver.operation(), (), (spec(trigger=Every(77)),), review=Review(0)))
@@ -58,6 +62,7 @@ def times_change_after_an_outdated_review():
 
 SCENARIOS = {
     task_returns_before_its_thread_ends: [()],
+    job_is_submitted_under_a_quota: [()],
     outstanding_skip_meets_max_runs: [()],
     cancelled_job_is_submitted_again: [()],
     pause_is_given_an_end: [()],

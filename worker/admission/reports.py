@@ -205,6 +205,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         killed_processes=outcome.killed_processes or UNSET,
         retry_in_ms=UNSET if outcome.retry_in_ms is None else outcome.retry_in_ms,
         host=outcome.host or UNSET,
+        returned=outcome.returned,
     )
 
 

@@ -61,7 +61,7 @@ class Request(TypedDict):
         retry_on: the call's own list.
         is_last_attempt: as in the claim, like `excused_delay_ms`, `idempotent` and `utc_offset_s`.
         forbids_repeat: the task declares `idempotent=False` in the worker's code.
-        unset: as in the target.
+        unset: as in the target, like `store_result`.
         drain_s: how long the task may continue after a SIGTERM from outside Fencepost.
         reprieve_s: for how much longer it then gets only `run.cancelled`.
         client_secret_file: has the client secret, if the worker took one from its environment.
@@ -87,6 +87,7 @@ class Request(TypedDict):
     reprieve_s: NotRequired[float]
     client_secret_file: NotRequired[str | None]
     utc_offset_s: NotRequired[int | None]
+    store_result: NotRequired[bool]
 
 
 class _Call(NamedTuple):
@@ -141,6 +142,7 @@ def _build_run(request: Request) -> Run:
         _excused_delay_ms=request.get("excused_delay_ms"),
         _idempotent=request.get("idempotent"),
         _arguments=request["args"],
+        _store_result=request.get("store_result", False),
     )
 
 

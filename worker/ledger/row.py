@@ -21,7 +21,7 @@ or remote job that another launched. To *attest* is to state, as an operator, th
 from enum import Enum
 from typing import Final, assert_never
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.manual import cite
@@ -460,6 +460,8 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             receipt = row.receipt if command.was_submitted else None
             return replace(row, outcome=command.outcome, receipt=receipt)
         case Acknowledge():
+            if row.outcome is not None and row.outcome.returned is not UNSET:
+                row = replace(row, outcome=replace(row.outcome, returned=UNSET))  # the row stays for days
             return replace(row, answer=command.answer, answered_ms=now_ms)
         case Reserve() | Adopt():
             raise AssertionError("Reserve and Adopt never apply to an existing row")

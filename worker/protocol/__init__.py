@@ -23,6 +23,7 @@ from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.left_out import BlockedLoop, LeftOut
 from fencepost.worker.protocol.offers import MAX_OFFERS, OfferRequest, Offers
 from fencepost.worker.protocol.resources import Resources
+from fencepost.worker.protocol.returned import Returned
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import IDEMPOTENT_EXTENSION as IDEMPOTENT_EXTENSION
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
@@ -345,6 +346,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
         retry_request: how a task asked for a retry: `after_stop` after a stop request, or else `explicit` with only
             `RetryLater`, or `listed` through `retry_on`.
         killed_processes: how many background processes were still running when a command exited, and were killed.
+        returned: the value of a job's task that has succeeded and stores its result.
     """
 
     succeeded: bool
@@ -363,6 +365,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     retry_request: Word | UnsetType = UNSET
     stop_cause: Word | UnsetType = UNSET
     killed_processes: Count | UnsetType = UNSET
+    returned: Returned | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]

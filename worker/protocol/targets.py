@@ -113,6 +113,8 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
         defaults: written by the Python client instead of `unset`: the unset fields that `args` omits, by argument.
         base64_args: written by the Python client: the arguments that hold bytes as Base64. Only a worker that decodes them
             gets the run.
+        store_result: only for a one-off job: store the return value, even on a worker whose task does not declare that.
+            Default: as the task declares.
     """
 
     task: Name
@@ -122,6 +124,7 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
     unset: dict[str, Any] | UnsetType = UNSET
     defaults: dict[str, SharedDefaults] | UnsetType = UNSET
     base64_args: tuple[str, ...] | UnsetType = UNSET
+    store_result: bool | UnsetType = UNSET
 
 
 class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):

@@ -98,7 +98,7 @@ def _explain_run(run: ShowForm) -> Iterator[output.Part]:
 
 def job_fields(job: JobForm) -> list[output.Part]:
     """Format a job's fields that apply to it, and the command that shows its run."""
-    values = asdict(job) | {"call": None, "resolution": None}
+    values = asdict(job) | {"call": None, "resolution": None, "result": None}
     values |= {"required": bool(job.required), "outstanding": bool(job.outstanding)}
     if values.pop("required_by_default"):
         values["required"] = "yes, by default"
@@ -110,6 +110,7 @@ def job_fields(job: JobForm) -> list[output.Part]:
     if job.call is not None:
         values |= {"args": json.dumps(job.call.args, ensure_ascii=False), "timeout_ms": job.call.timeout_ms}
     rows = [(name, value) for name, value in values.items() if value is not None and value is not False]
+    rows += run_details_text.result_rows(job)
     if job.started is False:
         rows.append(("started", job.started))
     fields = output.Table((), rows)

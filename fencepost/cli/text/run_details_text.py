@@ -85,6 +85,16 @@ def _headline(details: ShowForm) -> list[Part]:
     return [*lines, ""] if lines else []
 
 
+def result_rows(job: JobForm) -> Iterator[tuple[str, object]]:
+    """Yield a job's stored return value and its type, or the reason why it was not stored."""
+    if job.result and job.result.problem is not None:
+        yield "no_result", job.result.detail or job.result.problem
+    elif job.result:
+        yield "result", Verbatim(json.dumps(job.result.value, ensure_ascii=False))
+        if job.result.type is not None:
+            yield "result_type", job.result.type
+
+
 def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, object]]:
     """Yield the (label, value) rows that summarize a run."""
     yield "schedule", printed_name(details)
@@ -92,6 +102,7 @@ def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, o
         yield "task", job.task
     if job is not None and job.call is not None:  # the server omits it for a caller who may not read arguments
         yield "arguments", Verbatim(json.dumps(job.call.args, ensure_ascii=False))
+        yield from result_rows(job)
     yield "run", Verbatim(details.run_id)
     yield "state", styled_state(details)
     if notes := "; ".join(state_notes(details)):

@@ -3,20 +3,25 @@
 from __future__ import annotations  # `help` then shows the public names of types
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Concatenate, Self
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, Concatenate, Self, Unpack
 
 from fencepost.client.aio import run_steps
+from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.job_handle import BaseJob, HandleOperations
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.operations.base import Pages
+from fencepost.client.application.options import JobOptions
 from fencepost.client.application.session_pool import SessionPool
 from fencepost.client.application.signatures import check_options, describe_as
+from fencepost.client.application.submissions import NewJob
+from fencepost.client.application.task_call import TaskCall
 from fencepost.client.messages import Steps
 
 # ruff: noqa: SLF001 - the job handle and these functions are parts of the client
+# ruff: noqa: A002 - `id` is a released parameter name
 
 
 def _method[**P, T](
@@ -56,15 +61,21 @@ def _listing[**P, T](
     return describe_as(method, operation, "AsyncIterator[{}]")
 
 
-class AsyncJob(BaseJob["AsyncClient"]):
-    """A handle to a one-off job."""
+class AsyncJob[T = Any](BaseJob["AsyncClient"]):
+    """A handle to a one-off job whose task returns a `T`."""
 
     status = _method(HandleOperations.status)
     reschedule = _method(HandleOperations.reschedule)
     cancel = _method(HandleOperations.cancel)
     wait = _method(HandleOperations.wait)
+    if TYPE_CHECKING:  # `_method` would lose `T`
 
-    async def _run[T](self, steps: Steps[T]) -> T:
+        def result(self, timeout: Duration | None = None) -> Coroutine[Any, Any, T]: ...
+
+    else:
+        result = _method(HandleOperations.result)
+
+    async def _run[R](self, steps: Steps[R]) -> R:
         return await self._client._run(steps)
 
 
@@ -74,9 +85,26 @@ class AsyncClient(BaseClient[SessionPool]):
     A change returns its result, or raises `NotDone` or `OutcomeUnknown`. Cancelling it leaves its outcome unknown.
     """
 
-    submit = _submission(Operations.submit, AsyncJob._submitted, "AsyncJob")
-    submit_many = _submission(Operations.submit_many, AsyncJob._all_submitted, "dict[str, AsyncJob]")
-    submit_webhook = _submission(Operations.submit_webhook, AsyncJob._submitted, "AsyncJob")
+    if TYPE_CHECKING:  # `_submission` would lose the type of the task's result
+
+        async def submit[T = Any](
+            self,
+            task: TaskCall[T] | str,
+            *,
+            namespace: str,
+            id: str,
+            args: Mapping[str, object] | None = None,
+            **options: Unpack[JobOptions],
+        ) -> AsyncJob[T]: ...
+
+        async def submit_many[T = Any](
+            self, jobs: Mapping[str, TaskCall[T] | NewJob[T]], *, namespace: str, **options: Unpack[JobOptions]
+        ) -> dict[str, AsyncJob[T]]: ...
+
+    else:
+        submit = _submission(Operations.submit, AsyncJob._submitted, "AsyncJob")
+        submit_many = _submission(Operations.submit_many, AsyncJob._all_submitted, "dict[str, AsyncJob]")
+    submit_webhook = _submission(Operations.submit_webhook, AsyncJob[Any]._submitted, "AsyncJob")
     put_schedule = _method(Operations.put_schedule)
     apply = _method(Operations.apply)
     pause = _method(Operations.pause)
@@ -99,7 +127,7 @@ class AsyncClient(BaseClient[SessionPool]):
     runs = _listing(Operations.runs)
     decisions = _listing(Operations.decisions)
 
-    def job(self, id: str, *, namespace: str) -> AsyncJob:  # noqa: A002 - a released parameter name
+    def job(self, id: str, *, namespace: str) -> AsyncJob:
         """Return a handle to a job submitted earlier, without checking that it exists."""
         return AsyncJob(self, namespace, id)
 

@@ -4,20 +4,25 @@ from __future__ import annotations  # `help` then shows the public names of type
 
 import threading
 import time
-from collections.abc import Callable, Iterator
-from typing import Any, Concatenate, Self
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Concatenate, Self, Unpack
 
+from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.connection_pool import ConnectionPool
 from fencepost.client.application.job_handle import BaseJob, HandleOperations
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.operations.base import Pages
+from fencepost.client.application.options import JobOptions
 from fencepost.client.application.signatures import check_options, describe_as
+from fencepost.client.application.submissions import NewJob
+from fencepost.client.application.task_call import TaskCall
 from fencepost.client.messages import Steps
 from fencepost.client.sync import run_steps
 
 # ruff: noqa: SLF001 - the job handle and these functions are parts of the client
+# ruff: noqa: A002 - `id` is a released parameter name
 
 
 def _method[**P, T](operation: Callable[Concatenate[Any, P], Steps[T]]) -> Callable[Concatenate[Any, P], T]:
@@ -52,15 +57,21 @@ def _listing[**P, T](operation: Callable[Concatenate[Any, P], Pages[T]]) -> Call
     return describe_as(method, operation, "Iterator[{}]")
 
 
-class Job(BaseJob["Client"]):
-    """A handle to a one-off job."""
+class Job[T = Any](BaseJob["Client"]):
+    """A handle to a one-off job whose task returns a `T`."""
 
     status = _method(HandleOperations.status)
     reschedule = _method(HandleOperations.reschedule)
     cancel = _method(HandleOperations.cancel)
     wait = _method(HandleOperations.wait)
+    if TYPE_CHECKING:  # `_method` would lose `T`
 
-    def _run[T](self, steps: Steps[T]) -> T:
+        def result(self, timeout: Duration | None = None) -> T: ...
+
+    else:
+        result = _method(HandleOperations.result)
+
+    def _run[R](self, steps: Steps[R]) -> R:
         return self._client._run(steps)
 
 
@@ -73,9 +84,26 @@ class Client(BaseClient[ConnectionPool]):
     Connections are kept alive until `close` or the end of a `with` block. Proxy environment variables are ignored.
     """
 
-    submit = _submission(Operations.submit, Job._submitted, "Job")
-    submit_many = _submission(Operations.submit_many, Job._all_submitted, "dict[str, Job]")
-    submit_webhook = _submission(Operations.submit_webhook, Job._submitted, "Job")
+    if TYPE_CHECKING:  # `_submission` would lose the type of the task's result
+
+        def submit[T = Any](
+            self,
+            task: TaskCall[T] | str,
+            *,
+            namespace: str,
+            id: str,
+            args: Mapping[str, object] | None = None,
+            **options: Unpack[JobOptions],
+        ) -> Job[T]: ...
+
+        def submit_many[T = Any](
+            self, jobs: Mapping[str, TaskCall[T] | NewJob[T]], *, namespace: str, **options: Unpack[JobOptions]
+        ) -> dict[str, Job[T]]: ...
+
+    else:
+        submit = _submission(Operations.submit, Job._submitted, "Job")
+        submit_many = _submission(Operations.submit_many, Job._all_submitted, "dict[str, Job]")
+    submit_webhook = _submission(Operations.submit_webhook, Job[Any]._submitted, "Job")
     put_schedule = _method(Operations.put_schedule)
     apply = _method(Operations.apply)
     pause = _method(Operations.pause)
@@ -98,7 +126,7 @@ class Client(BaseClient[ConnectionPool]):
     runs = _listing(Operations.runs)
     decisions = _listing(Operations.decisions)
 
-    def job(self, id: str, *, namespace: str) -> Job:  # noqa: A002 - a released parameter name
+    def job(self, id: str, *, namespace: str) -> Job:
         """Return a handle to a job submitted earlier, without checking that it exists."""
         return Job(self, namespace, id)
 

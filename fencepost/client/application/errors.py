@@ -1,7 +1,10 @@
 """Exceptions of the public client. `NotDone` and `OutcomeUnknown` never overlap."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from fencepost.client.application.results import JobStatus
 
 
 class ClientError(Exception):
@@ -78,3 +81,23 @@ class BatchError(ClientError):
 
 class WaitTimeout(ClientError, TimeoutError):
     """The job or run was not seen to finish in time. It has not been cancelled."""
+
+
+class JobUnsuccessful(ClientError):
+    """The job finished without a confirmed success, so it has no result. It may still have had its effect.
+
+    Attributes:
+        job: its status, with the `state`, `error` and any `resolution`.
+    """
+
+    job: JobStatus
+
+
+class ResultUnavailable(ClientError):
+    """The job succeeded, so do not repeat it, but its return value was not stored or cannot be read. See its `code`.
+
+    Attributes:
+        job: its status.
+    """
+
+    job: JobStatus

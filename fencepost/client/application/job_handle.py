@@ -10,7 +10,8 @@ from typing import Any, Self
 from fencepost.client import api
 from fencepost.client.application.arguments import Duration, to_timestamp, to_whole_units
 from fencepost.client.application.base import BaseClient
-from fencepost.client.application.errors import BatchError
+from fencepost.client.application.errors import BatchError, WaitTimeout
+from fencepost.client.application.job_result import value_of
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.results import JobChange, JobStatus
 from fencepost.client.messages import Steps
@@ -97,6 +98,30 @@ class HandleOperations:
     def wait(self, timeout: Duration | None = None) -> Steps[JobStatus]:
         """Wait until the job finishes, successfully or not. It waits and raises as `Client.wait` does."""
         return self.operations.poll(self._read(), f"job {self.name.id!r}", timeout, existed=self.existed)
+
+    def result(self, timeout: Duration | None = None) -> Steps[Any]:
+        """Wait for a confirmed success, and return what the task returned. The task needs `store_result=True`.
+
+        The value has the type of the task's return annotation, or is plain JSON if this process has not imported the
+        task. Unlike `wait`, it keeps waiting while the job is Unknown.
+
+        Raises:
+            JobUnsuccessful: the job finished in another state, even if it was then resolved as done.
+            ResultUnavailable: the job succeeded, but its value was not stored or cannot be read.
+            WaitTimeout: `timeout` has passed. The job is not cancelled, and may still run.
+            OutcomeUnknown: the job was pruned or lost in a restore, and may have run.
+
+        Example:
+            cart = client.submit(fencepost.call(add, 7), namespace="shop", id=request_id).result(timeout="5s")
+        """
+        subject = f"job {self.name.id!r}"
+        try:
+            job = yield from self.operations.poll(
+                self._read(), subject, timeout, existed=self.existed, through_unknown=True
+            )
+        except WaitTimeout as error:
+            raise WaitTimeout(f"{error}. The job is not cancelled, and may still run") from None
+        return value_of(job)
 
     def _read(self) -> Read[JobStatus]:
         return api.job(namespace=self.name.namespace, id=self.name.id)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from http import HTTPStatus
-from typing import Final, NamedTuple
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from fencepost.client.application.arguments import (
     Duration,
@@ -23,13 +23,15 @@ from fencepost.client.messages import Steps
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.jobs import BASE64_NOT_DECODED, MAX_SUBMITTED, JobChanged, JobName, SubmissionResult
 from fencepost.worker.engine.python_tasks.encoding.values import to_json
-from fencepost.worker.task_policy import with_task_defaults
+from fencepost.worker.task_policy import policy_of, with_task_defaults
 
 MAX_BATCH_BYTES: Final = MAX_BODY_BYTES // 2
+# Type checkers would infer that a dataclass is invariant, and reject a batch of different tasks.
+T_co = TypeVar("T_co", covariant=True, default=Any)
 
 
 @dataclass(frozen=True, slots=True)
-class NewJob:
+class NewJob(Generic[T_co]):
     """A job for `Client.submit_many` that has its own time or group, or names its task. The fields are those of `Client.submit`.
 
     Attributes:
@@ -37,7 +39,7 @@ class NewJob:
         group: replaces the batch's.
     """
 
-    task: TaskCall | str
+    task: TaskCall[T_co] | str
     args: Mapping[str, object] | None = field(default=None, repr=False)
     delay: Duration | None = None
     at: datetime | None = None
@@ -55,7 +57,9 @@ class TaskJob(NamedTuple):
 def task_job(name: JobName, task: TaskCall | str, args: Mapping[str, object] | None, options: JobOptions) -> TaskJob:
     timeout_ms = to_whole_units("run_timeout", options.get("run_timeout"), per_second=1_000)
     call = to_call(task, args) | {"timeout_ms": timeout_ms} | to_retry_on(options.get("retry_on"))
-    target = {"call": call, "on_unknown": options.get("on_unknown")}
+    # With it, the job is refused unless the cluster can store a result, and goes only to a worker that can report one.
+    stored = {"store_result": True} if policy_of(call["task"]).store_result else {}
+    target = {"call": call | stored, "on_unknown": options.get("on_unknown")}
     return TaskJob(name, call, job_body(name, target, options))
 
 

@@ -1,10 +1,10 @@
 """A task with its arguments, in a form that type checkers can verify."""
 
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Concatenate, NamedTuple, overload
+from typing import Any, Concatenate, NamedTuple, overload
 
 import msgspec
 
@@ -15,6 +15,7 @@ from fencepost.worker.engine.python_tasks.encoding.values import to_json
 from fencepost.worker.protocol.call_limits import find_oversized_arguments, find_oversized_defaults, find_unstorable
 from fencepost.worker.protocol.targets import LARGEST, SharedDefaults, TaskTarget
 from fencepost.worker.task import Function, Run, registered
+from fencepost.worker.task_policy import policy_of
 from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
 from fencepost.worker.task_warnings import (
     dropped_decorator_error,
@@ -30,8 +31,8 @@ class _Checked(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class TaskCall:
-    """The result of `fencepost.call`. The repr omits the arguments, which may hold secrets."""
+class TaskCall[T = Any]:
+    """The result of `fencepost.call`, for a task that returns a `T`. The repr omits the arguments, which may hold secrets."""
 
     task: str
     args: Mapping[str, object] = field(repr=False)
@@ -40,9 +41,15 @@ class TaskCall:
 
 
 @overload
-def call[**P](task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
+def call[**P, T](
+    task: Callable[Concatenate[Run, P], Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+) -> TaskCall[T]: ...
 @overload
-def call[**P](task: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
+def call[**P, T](task: Callable[Concatenate[Run, P], T], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall[T]: ...
+@overload
+def call[**P, T](task: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall[T]: ...
+@overload
+def call[**P, T](task: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall[T]: ...
 def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
     """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is sent.
 
@@ -72,7 +79,8 @@ def _check_limits(task: str, encoded: Mapping[str, object]) -> None:
     """Raise ValueError if a voter would not store these arguments, whatever the job's timeout."""
     stored = msgspec.json.decode(to_json(with_unset_fields({"args": encoded}, allow_null=True)))
     defaults = msgspec.convert(stored["defaults"], dict[str, SharedDefaults]) if "defaults" in stored else msgspec.UNSET
-    target = TaskTarget(task, stored["args"], timeout_ms=LARGEST, defaults=defaults)
+    store_result = policy_of(task).store_result or msgspec.UNSET
+    target = TaskTarget(task, stored["args"], timeout_ms=LARGEST, defaults=defaults, store_result=store_result)
     problem = find_unstorable(target.args, allow_null=True) or find_oversized_arguments(target)
     if problem := problem or find_oversized_defaults(target):
         raise ValueError(f"invalid arguments of task {task}: {problem}")

@@ -44,6 +44,15 @@ def job_arguments(job: JobForm) -> str | None:
     return None if job.call is None else json.dumps(job.call.args, ensure_ascii=False, indent=2)
 
 
+def job_result(job: JobForm) -> str | None:
+    """Return a stored return value as indented JSON, or why it was not stored; None if the job shows no result."""
+    if not job.result:
+        return None
+    if job.result.problem is not None:
+        return f"Not stored: {job.result.detail or job.result.problem}"
+    return json.dumps(job.result.value, ensure_ascii=False, indent=2)
+
+
 def job_note(job: JobForm) -> str:
     """Explain a job's state in a phrase; empty if the state says everything."""
     if job.state == "Cancelled":

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.apply.recovery.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.runs import cancel, prune
 from fencepost.runner.checkpoint.apply.runs.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.runs.return_values import delete_returned
 from fencepost.runner.checkpoint.apply.webhooks import endpoints
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import (
@@ -103,7 +104,7 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
         cancelled_ms=None,
         size=len(target),
     )
-    row = _new_row(commit, job, _encoder.encode(settings), has_delay=bool(op.delay_ms))
+    row = _new_row(commit, job, _encoder.encode(settings), op)
     commit.cache.insert_job(row, ordered_bytes(op.spec.target) if commit.has(Feature.ORDERED_ARGUMENTS) else target)
     track_job(commit, job.spec, max(job.at_ms, commit.now_ms))
     if not starts_now:
@@ -150,9 +151,9 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
     return settings
 
 
-def _new_row(commit: Commit, job: Job, encoded_spec: bytes, *, has_delay: bool) -> JobRow:
+def _new_row(commit: Commit, job: Job, encoded_spec: bytes, op: SubmitJob) -> JobRow:
     """Build a new job's row. If the job starts now, the row is already as `create_run_if_due` would leave it."""
-    at_ms = job.at_ms
+    at_ms, quota = job.at_ms, op.quota or FIXED_QUOTA
     return JobRow(
         schedule_id=job.spec.schedule_id,
         namespace=job.spec.namespace,
@@ -162,7 +163,8 @@ def _new_row(commit: Commit, job: Job, encoded_spec: bytes, *, has_delay: bool) 
         job_bytes=job.size,
         job_due_ms=at_ms if job.is_scheduled else None,
         job_check_ms=None if job.is_scheduled else commit.now_ms + job.spec.retention_s * 1_000,
-        job_delayed_ms=commit.now_ms if has_delay and commit.has(Feature.CLOCK_REWIND) else None,
+        job_delayed_ms=commit.now_ms if op.delay_ms and commit.has(Feature.CLOCK_REWIND) else None,
+        job_quota_bytes=quota.size if op.bounded and commit.has(Feature.STORED_RESULTS) else None,
         kept_runs=0 if job.is_scheduled else 1,
         watermark_ms=at_ms,
         anchor_ms=commit.now_ms,
@@ -446,7 +448,7 @@ def _refuse_used_id(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
 
 
 def _delete_job(commit: Commit, job: Job) -> None:
-    """Delete a finished job with its run, events and unused target, and refund its quota."""
+    """Delete a finished job with its run, events, result and unused target, and refund its quota."""
     schedule_id, run_id = job.spec.schedule_id, job.run_id(commit.head.cluster_id)
     run, schedule = commit.cache.run(run_id), commit.cache.schedule(schedule_id)
     assert schedule is not None, "it was listed a moment ago"
@@ -454,6 +456,7 @@ def _delete_job(commit: Commit, job: Job) -> None:
         commit.tables.execute("DELETE FROM events WHERE run_id = ?", (run_id,))
     else:
         prune.delete_runs(commit, schedule, [ExpiredRun(run_id, run.state.value, run.digest, job.at_ms, 1)])
+    delete_returned(commit, job.spec.namespace, schedule_id)
     commit.cache.delete_job(schedule_id)
     payloads.delete_of_job(commit.tables, schedule_id, job.digest)
 

@@ -251,3 +251,5 @@ class Feature(Enum):
     """A change of times keeps the former ones until its cutover, and is refused if another edit has outdated that."""
     GROUPS = 13
     """Work can name a group, a pool can have a rate and limits per group, and the permits under a rate are stored."""
+    STORED_RESULTS = 13
+    """A one-off job stores its task's return value, within the quota that applied to its submission."""

@@ -11,7 +11,7 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 
 
 class JobQuota(Struct, frozen=True, array_like=True):
-    """How many jobs a namespace may retain, and the total bytes of their targets."""
+    """How many jobs a namespace may retain, and the total bytes of their targets and results."""
 
     jobs: int
     size: int

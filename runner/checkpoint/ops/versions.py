@@ -10,10 +10,13 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ForgetPermits, 
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, Review, SetEnabled
 from fencepost.runner.schedule_spec import CatchUp, Missed, PoolSpec, Retry, ScheduleSpec
+from fencepost.worker.protocol import Finish
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CommandTarget, "pipefail"): Feature.PIPEFAIL,
+    (TaskTarget, "store_result"): Feature.STORED_RESULTS,
+    (Finish, "returned"): Feature.STORED_RESULTS,
     (SetEnabled, "is_withdrawal"): Feature.OPEN_PAUSES,
     RequireByTask: Feature.REQUIRED_BY_TASK,
     (ScheduleSpec, "required_by_task"): Feature.REQUIRED_BY_TASK,

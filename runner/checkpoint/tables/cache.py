@@ -327,6 +327,11 @@ class Cache:
             count, size = self._cached.job_usage[row.namespace]
             self._cached.job_usage[row.namespace] = (count + 1, size + row.job_bytes)
 
+    def charge_job_bytes(self, namespace: str, size: int) -> None:
+        """Add to the bytes of a namespace's retained jobs at once. A negative size is a refund."""
+        job_rows.charge_quota(self.db, [job_rows.JobCharge(namespace, target_bytes=size)])
+        self._cached.job_usage.pop(namespace, None)
+
     def insert_job_run(self, job: Schedule, run: Run) -> None:
         """Cache a job's only run, and its current row, which must already count that run in `kept_runs`."""
         assert run.scheduled_for_ms is not None, "a job's run is its one occurrence"

@@ -32,6 +32,7 @@ class JobRow(Struct, frozen=True, gc=False, kw_only=True):
     job_due_ms: int | None
     job_check_ms: int | None
     job_delayed_ms: int | None
+    job_quota_bytes: int | None
     kept_runs: int
     watermark_ms: int
     anchor_ms: int

@@ -10,7 +10,7 @@ from typing import Final
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.checkpoint.tables import change_events
 from fencepost.runner.checkpoint.tables.schema_groups import GROUP_STATEMENTS, NO_GROUP
-from fencepost.runner.checkpoint.tables.schema_triggers import TRIGGERS
+from fencepost.runner.checkpoint.tables.schema_triggers import STORED, TALLIES, TRIGGERS
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
 from fencepost.runner.target_fields import CONTAINER_LISTS, FIELD_ROLES, POD_SPEC_LIMITS, Role
@@ -38,6 +38,7 @@ CREATE TABLE pools (
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
 # `open_pause_ms`: while it is disabled, when a person paused it without an end; null before cluster version 13.
 # `has_own_payload`: it is a job whose target is in `job_payloads`.
+# `job_quota_bytes`: the quota that applied to a job's submission, and so applies to its result.
 # `turn_ms`: when its queue last moved, if it is required or leads to required work; see `states.lateness`.
 # `pruned_revision` and `forgotten_revision`: see `revisions.Deleted`.
 # `listens`: see `listens_of`. `job_due_ms` is set until a one-off job gets its run or is cancelled; from then on,
@@ -74,6 +75,7 @@ CREATE TABLE schedules (
     applied_with TEXT,
     open_pause_ms INTEGER,
     former_times TEXT,
+    job_quota_bytes INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -141,6 +143,12 @@ CREATE TABLE payloads (
 _JOB_PAYLOADS: Final = """
 CREATE TABLE job_payloads (
     schedule_id TEXT PRIMARY KEY, target BLOB NOT NULL
+) STRICT, WITHOUT ROWID"""
+
+# See `job_results.py`, and `protocol.returned.Returned` for the columns.
+_JOB_RESULTS: Final = """
+CREATE TABLE job_results (
+    schedule_id TEXT PRIMARY KEY, attempt INTEGER NOT NULL, type TEXT, problem TEXT, detail TEXT, value BLOB NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
 # `spec` is sent to the worker with each claim. The columns with defaults are the circuit breaker.
@@ -456,20 +464,6 @@ HAS_OWNER: Final = f"{LIVE_SCHEDULE} AND applied_with IS NOT NULL"
 PAYMENT_OF_SET: Final = f"{LIVE_SCHEDULE} AND set_name IS NOT NULL AND json_extract(spec, '$.idempotent') IS NOT 1"
 """SQL: the schedule belongs to a set, and is not declared idempotent."""
 
-# Occurrences per run state, stored because counting them would scan all retained runs.
-# `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
-_TALLIES: Final = """
-CREATE TABLE tallies (
-    state TEXT PRIMARY KEY, count INTEGER NOT NULL
-) STRICT, WITHOUT ROWID"""
-
-# Quota usage per namespace: live definitions, and bytes including tombstones. One-off jobs are counted separately.
-# `used_ids.py` explains the last two columns.
-_STORED: Final = """
-CREATE TABLE stored (
-    namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL, jobs INTEGER, job_bytes INTEGER,
-    used_ids INTEGER, forgotten_ids_ms INTEGER
-) STRICT, WITHOUT ROWID"""
 _INDEXES: Final = (
     "CREATE UNIQUE INDEX runs_triggered ON runs (schedule_id, trigger_id) WHERE trigger_id IS NOT NULL",
     f"CREATE INDEX runs_manual_by_change ON runs (schedule_id, bulk_key, {RUN_CHANGED}) WHERE trigger_id IS NOT NULL",
@@ -609,6 +603,7 @@ STATEMENTS: Final = (
     _ROLLBACKS,
     _PAYLOADS,
     _JOB_PAYLOADS,
+    _JOB_RESULTS,
     _RUNS,
     _SKIPS,
     _ATTEMPTS,
@@ -618,8 +613,8 @@ STATEMENTS: Final = (
     _OPERATIONS,
     _EVENTS,
     _ROUTINE_EVENTS,
-    _TALLIES,
-    _STORED,
+    TALLIES,
+    STORED,
     _TIME_JUMPS,
     _OPEN_FAILURES,
     _LOST_SUCCESSES,

@@ -1,6 +1,21 @@
-"""The triggers that keep the totals in the tables `tallies` and `stored`. Released databases have them as they are."""
+"""The tables of totals, `tallies` and `stored`, and their triggers. Released databases have the triggers as they are."""
 
 from typing import Final
+
+# Occurrences per run state, stored because counting them would scan all retained runs.
+# `rows.add_to_run_totals` counts runs, which are written and deleted in sets; triggers count skips.
+TALLIES: Final = """
+CREATE TABLE tallies (
+    state TEXT PRIMARY KEY, count INTEGER NOT NULL
+) STRICT, WITHOUT ROWID"""
+
+# Quota usage per namespace: live definitions, and bytes including tombstones. One-off jobs are counted separately.
+# `used_ids.py` explains the last two columns.
+STORED: Final = """
+CREATE TABLE stored (
+    namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL, jobs INTEGER, job_bytes INTEGER,
+    used_ids INTEGER, forgotten_ids_ms INTEGER
+) STRICT, WITHOUT ROWID"""
 
 _COUNT: Final = "INSERT INTO tallies (state, count) VALUES ({state}, {count}) ON CONFLICT (state) DO UPDATE SET count = count + excluded.count;"
 _COUNTED: Final = {

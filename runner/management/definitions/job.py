@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.jobs import JobBody, RescheduleBody
@@ -85,7 +86,7 @@ def _checked_target(body: JobBody) -> TaskTarget | WebhookTarget:
     """Return the job's only target in its stored form, or raise `InvalidDefinition`."""
     if body.call is not None and body.webhook is None:
         check_call(body.call)
-        return body.call
+        return replace(body.call, store_result=UNSET) if body.call.store_result is False else body.call
     if body.webhook is not None and body.call is None:
         return checked_webhook(body.webhook)
     raise InvalidDefinition(("call",), "set exactly one of call and webhook")

@@ -153,6 +153,8 @@ def _checked_target(body: ScheduleBody) -> Target:
         match target:
             case CommandTarget():
                 return checked_command(target)
+            case TaskTarget() if target.store_result is not msgspec.UNSET:
+                raise InvalidDefinition(("call", "store_result"), "applies only to one-off jobs; leave it out")
             case TaskTarget():
                 check_call(target)
             case RemoteTarget():

@@ -32,7 +32,7 @@ def test_fixed_seeds():
         *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
         *("bulk rerun", "bulk rerun: not repeated", "bulk rerun: refused", "bulk cancel"),
         *("retry now", "retry now refused: not_pending", "postponements without a retry policy"),
-        *("unconfirmed timeouts", "scheduled launches"),
+        *("unconfirmed timeouts", "scheduled launches", "results"),
     }
 
 

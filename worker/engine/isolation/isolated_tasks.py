@@ -46,6 +46,7 @@ from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import BACKGROUND, MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
+from fencepost.worker.protocol.returned import Returned
 from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
 from fencepost.worker.task_policy import MAX_RETRY_IN_MS, has_retry_on, policy_of
@@ -83,6 +84,7 @@ class _StoredResult(msgspec.Struct):
     was_stopped: bool = False
     forbids_repeat: bool = False
     unfinished: str = ""
+    returned: Returned | None = None
 
 
 class _StoredRequest(msgspec.Struct):
@@ -217,6 +219,7 @@ class IsolatedTaskEngine:
             idempotent=None if claim.idempotent is msgspec.UNSET else claim.idempotent,
             utc_offset_s=None if claim.utc_offset_s is msgspec.UNSET else claim.utc_offset_s,
             forbids_repeat=policy_of(target.task).idempotent is False,
+            store_result=target.store_result is True,
         )
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -331,6 +334,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
         was_stopped=stored.was_stopped,
         forbids_repeat=stored.forbids_repeat,
         unfinished=stored.unfinished,
+        returned=stored.returned,
     )
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)

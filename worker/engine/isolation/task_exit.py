@@ -12,6 +12,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
 from fencepost.worker.engine.commands.record import HELPERS, Limits
 from fencepost.worker.engine.isolation.open_files import flush_open_files
 from fencepost.worker.engine.isolation.task_signals import is_stopped_by_keeper
@@ -172,7 +174,7 @@ class TaskExit:
         fields = self._result._asdict() | self._stop_facts | {"reported": REPORTED_TO_TRACKER.is_set()}
         draft = self._folder / f"{RESULT}.draft"
         with suppress(OSError):
-            draft.write_text(json.dumps(fields), "ascii")
+            draft.write_text(json.dumps(fields, default=msgspec.to_builtins), "ascii")
             draft.replace(self._folder / RESULT)
 
 

@@ -53,6 +53,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         _excused_delay_ms=None if claim.excused_delay_ms is UNSET else claim.excused_delay_ms,
         _idempotent=None if claim.idempotent is UNSET else claim.idempotent,
         _arguments=target.args,
+        _store_result=target.store_result is True,
     )
 
 
@@ -160,6 +161,8 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     if ending is Ending.FAILED and result.retry_in_ms is not None:
         observed = replace(observed, retry_in_ms=result.retry_in_ms)
     outcome = apply_verdict(observed, "task", ending, cause)
+    if outcome.succeeded and result.returned is not None:
+        outcome = replace(outcome, returned=result.returned)
     if outcome.failure_kind == RETRY_REQUESTED:
         outcome = replace(outcome, retry_request=_retry_request(result, cause))
     if outcome.retry_request == AFTER_STOP:

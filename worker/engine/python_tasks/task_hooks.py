@@ -67,7 +67,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
                 entered.append(manager)
         _begin_call()
         called = True
-        result = task_result.from_value(function())
+        result = task_result.from_value(function(), run)
     except BaseException as fault:  # noqa: BLE001 - even SystemExit stops only the task
         result, exc_info = _handle_exception(fault, run, original_pid, called=called)
     _exit_if_forked(original_pid, 0)
@@ -100,7 +100,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
             entered.append(manager)
         _begin_call()
         called = True
-        result = task_result.from_value(await function())
+        result = task_result.from_value(await function(), run)
     except BaseException as fault:  # noqa: BLE001 - cancellation is a result too
         result, exc_info = _handle_exception(fault, run, original_pid, called=called)
     _exit_if_forked(original_pid, 0)

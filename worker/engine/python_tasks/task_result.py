@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, override
 
 from fencepost.error_digest import MAX_WHOLE_BYTES, find_identifiers, truncation_note
 from fencepost.worker.engine.python_tasks import task_log
+from fencepost.worker.engine.python_tasks.encoding.return_values import encode_result
 from fencepost.worker.engine.python_tasks.short_traceback import short_traceback
 from fencepost.worker.errors import port_fix
+from fencepost.worker.protocol.returned import NOT_ENCODABLE, Returned
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     PermanentError,
@@ -23,6 +25,7 @@ from fencepost.worker.task import (
     isolated_modules,
     may_retry,
     stop_request,
+    stores_result,
     unresolved_retry_on,
 )
 from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater, describe_unresolved, policy_of
@@ -77,6 +80,7 @@ class Result(NamedTuple):
         forbids_repeat: its task declares `idempotent=False`.
         stops_retries: it is idempotent and raised `PermanentError`. An interruption would be retried in spite of that.
         unfinished: why a success may not have completed the work: `protocol.HOOK` or `protocol.BACKGROUND`.
+        returned: the value to store, if it is a job that has `store_result`.
     """
 
     succeeded: bool
@@ -96,6 +100,7 @@ class Result(NamedTuple):
     forbids_repeat: bool = False
     stops_retries: bool = False
     unfinished: str = ""
+    returned: Returned | None = None
 
     @property
     def requests_retry(self) -> bool:
@@ -116,20 +121,35 @@ class Result(NamedTuple):
 _RETURNED_NONE: Final = Result(succeeded=True)
 
 
-def from_value(value: object) -> Result:
+def from_value(value: object, run: Run) -> Result:
     """Return a successful result, with the returned value as evidence unless it is None. A long one is abbreviated.
+
+    With `store_result`, the value is no evidence, which more people may read. That of a schedule's run is dropped.
 
     Raises:
         TypeError: the value is a coroutine or generator, so the task's code has not run.
     """
-    if value is None:
-        return _RETURNED_NONE
     if issubclass(type(value), _DEFERRED):  # `isinstance` would evaluate a lazy proxy
         _reject_unstarted(value)
+    if stores_result(run):
+        return Result(succeeded=True, returned=None if run.job_id is None else _value_to_store(value, run))
+    if value is None:
+        return _RETURNED_NONE
     text = "a value that cannot be printed"
     with suppress(BaseException):
         text = one_line(_whole_repr(value) or reprlib.repr(value))
     return Result(succeeded=True, evidence=f"returned {text}")
+
+
+def _value_to_store(value: object, run: Run) -> Returned:
+    try:
+        returned = encode_result(run.task, value)
+    except BaseException as fault:  # noqa: BLE001 - as a failure, it would retry finished work
+        returned = Returned(problem=NOT_ENCODABLE, detail=describe_exception(fault))
+    if returned.problem is not None:  # its detail may quote the value
+        note = f"its result cannot be stored ({returned.problem}); see `fencepost show {run.id}`"
+        task_log.log(run, note, level=logging.WARNING)
+    return returned
 
 
 def _whole_repr(value: object) -> str | None:

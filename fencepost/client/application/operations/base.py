@@ -49,7 +49,13 @@ class BaseOperations:
             raise
 
     def poll[Status: (JobForm, ShowForm)](
-        self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
+        self,
+        call: Read[Status],
+        subject: str,
+        timeout: Duration | None,
+        *,
+        existed: bool = False,
+        through_unknown: bool = False,
     ) -> Steps[Status]:
         """Repeat a held read until its state is final. Raises like `Client.wait`, naming `subject`.
 
@@ -74,7 +80,8 @@ class BaseOperations:
                 raise OutcomeUnknown(message, code=error.code, status=error.status) from error
             else:
                 existed = True
-                if _has_finished(subject, status):
+                keeps_waiting = through_unknown and status.state == "Unknown"
+                if not keeps_waiting and _has_finished(subject, status):
                     return status
                 last_seen = f"it is {status.state}"
             if (left_s := deadline_s - mono_s()) <= 0:

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.outstanding import contradictions
 from fencepost.runner.checkpoint.apply.rerun.recheck import withdraw_if_not_idempotent, withdraw_if_refused
+from fencepost.runner.checkpoint.apply.runs.return_values import store_returned
 from fencepost.runner.checkpoint.apply.runs.write_run import (
     put_attempt,
     run_with_history,
@@ -299,6 +300,8 @@ def _store_reported(
     assert status is not None, "a run accepts every change of an attempt's state"
     write_transition(commit, run, history, after, cause, requested=requested)
 
+    if isinstance(report, Finish) and reported.state is AttemptState.SUCCEEDED:
+        store_returned(commit, run, report)
     # Only a result counts toward the circuit breaker. A lost worker shows nothing about the endpoint.
     if run.is_delivery and isinstance(report, Finish):
         endpoints.record_delivery_result(commit, run, reported)

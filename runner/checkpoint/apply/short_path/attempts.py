@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.apply.once.local_days import due_ms
 from fencepost.runner.checkpoint.apply.once.permit import take_unrecorded_period
 from fencepost.runner.checkpoint.apply.runs.admission import decide_permit, with_utc_offset
 from fencepost.runner.checkpoint.apply.runs.rates import count_permit
+from fencepost.runner.checkpoint.apply.runs.return_values import store_returned
 from fencepost.runner.checkpoint.apply.runs.write_run import effective_idempotent, pass_slot_to_next_run
 from fencepost.runner.checkpoint.apply.short_path import periods
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
@@ -192,6 +193,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, resolution=None, revision=commit.revision)
     cache.put_run(succeeded)
     commit.mark_changed(f"run:{run.run_id}")
+    store_returned(commit, run, finish)
     notifications.on_success(commit, succeeded)
     if run.holds_slot:
         pass_slot_to_next_run(commit, run.schedule_id)

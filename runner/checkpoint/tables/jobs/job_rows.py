@@ -131,6 +131,13 @@ def usage(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
     return found or (0, 0)
 
 
+def quota_bytes(db: sqlite3.Connection, schedule_id: str) -> int | None:
+    """Return the limit on its namespace's bytes under which a job was submitted; None if it had none."""
+    query = "SELECT job_quota_bytes FROM schedules WHERE schedule_id = ?"
+    limit: int | None = db.execute(query, (schedule_id,)).fetchone()[0]
+    return limit
+
+
 def next_times(db: sqlite3.Connection) -> tuple[int | None, int | None]:
     """Return the earliest due time of a Scheduled job and the earliest retention check; None where there is none."""
     found: tuple[int | None, int | None] = db.execute(_NEXT_TIMES).fetchone()

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import DueCursor
-from fencepost.runner.checkpoint.tables.jobs import job_rows
+from fencepost.runner.checkpoint.tables.jobs import job_results, job_rows
 from fencepost.runner.checkpoint.tables.runs.selection import page_of_jobs, page_of_newest_jobs
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -59,6 +59,7 @@ from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_res
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import retry_on_warning
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
+from fencepost.runner.management.forms.job_result import result_form
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
@@ -215,8 +216,13 @@ def find_job(
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
         problem = diagnose(target, form.pool, namespace)
         form = replace(form, cannot_start=problem.message) if problem and problem.waits else form
-    is_shown = isinstance(target, TaskTarget) and may_read_arguments(principal, job.spec)
-    return replace(form, call=target) if is_shown else form
+    if not isinstance(target, TaskTarget) or not may_read_arguments(principal, job.spec):
+        return form
+    form = replace(form, call=replace(target, store_result=UNSET))  # a client of 0.12.0 would reject that field
+    if form.state != "Succeeded" or form.run_id is None:
+        return form
+    returned = job_results.of_last_success(db, job.spec.schedule_id, form.run_id)
+    return form if returned is None else replace(form, result=result_form(returned))
 
 
 def _job_forms(

@@ -81,7 +81,7 @@ def is_same_call(one: TaskTarget, other: TaskTarget, forms: Iterable[TaskForm]) 
     Args:
         forms: versions of the task. They know the defaults in a call that does not mark them.
     """
-    one, other = (replace(without_defaults(each), base64_args=UNSET) for each in (one, other))
+    one, other = (replace(without_defaults(each), base64_args=UNSET, store_result=UNSET) for each in (one, other))
     if replace(one, args={}, unset=UNSET) != replace(other, args={}, unset=UNSET) or {*one.args} != {*other.args}:
         return False
     first, second = _Side(one.args, one.unset), _Side(other.args, other.unset)

@@ -9,6 +9,11 @@ STOP_WAIT_S = 12
 """How long a worker that shuts down waits for the work that it has asked to stop."""
 
 
+def stores_result(token):
+    """Return whether a job asks for its task's result, which is its token and the attempt's number."""
+    return token % 3 != 0
+
+
 @dataclass(eq=False)
 class Execution:
     """One call of a task, or one request as its receiver saw it.

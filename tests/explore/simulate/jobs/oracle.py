@@ -6,7 +6,7 @@ from copy import copy
 from dataclasses import dataclass
 
 from tests import promises
-from tests.explore.simulate.jobs.execution import RETRY_LATER_S, STOP_WAIT_S, Execution
+from tests.explore.simulate.jobs.execution import RETRY_LATER_S, STOP_WAIT_S, Execution, stores_result
 from tests.explore.simulate.operations.timetable import seconds
 
 KEY_KEPT_S = 7 * 86_400
@@ -417,6 +417,17 @@ class Oracle:
         for each in self.unconfirmed:
             is_lost = each.end != "ended by its worker" and each.worker_died_s < each.ended_s + RESTART_S
             self.require(each.body or is_lost, f"the result of job {each.token} was never recorded")
+
+    def check_result(self, shown, run):
+        """Require the value of a job's last successful attempt exactly if the job is Succeeded and has asked for it."""
+        if not shown.get("call") or (shown["run_id"], shown["state"]) != (run["run_id"], run["state"]):
+            return
+        token, expected = shown["call"]["args"]["token"], None
+        if shown["state"] == "Succeeded" and stores_result(token):
+            expected = [token, max(each["n"] for each in run["attempts"] if each["state"] == "Succeeded")]
+            self.counts["results"] += 1
+        value = shown.get("result", {}).get("value")
+        self.require(value == expected, f"{shown['id']} has the result {value}, not {expected}")
 
     def check_final_state(self, job_id, shown):
         """Check a job after all are due; `shown` has no state if the cluster does not have it."""

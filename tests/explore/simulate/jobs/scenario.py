@@ -6,6 +6,7 @@ from datetime import datetime
 
 from tests.explore.simulate.bank.payers import Payers
 from tests.explore.simulate.jobs.deployment import Deployment, endpoint
+from tests.explore.simulate.jobs.execution import stores_result
 from tests.explore.simulate.jobs.oracle import Oracle
 from tests.explore.simulate.jobs.plans import WORKERS
 from tests.explore.simulate.jobs.schedules import FIRST_TOKEN, ScheduleOracle, schedule_body
@@ -49,7 +50,9 @@ class JobScenario(Payers, Deployment):
     async def _inspect(self):
         """Compare finished executions with their runs, before those can be pruned."""
         for run_id in dict.fromkeys(each.run_id for each in self.oracle.unconfirmed):
-            self.oracle.check_run(run_id, await self._run_details(run_id))
+            self.oracle.check_run(run_id, run := await self._run_details(run_id))
+            if run is not None:
+                self.oracle.check_result(await self._job(run["schedule"].removeprefix("job:")), run)
         for each in self.oracle.overdue():
             self.oracle.check_overdue(each, await self._run_details(each.run_id))
 
@@ -79,6 +82,7 @@ class JobScenario(Payers, Deployment):
             self.oracle.check_final_state(job_id, shown)
             if shown.get("run_id") and (run := await self._run_details(shown["run_id"])):
                 self.oracle.check_retries(job_id, run)
+                self.oracle.check_result(shown, run)
 
     async def do_submit(self, job_id, job, loses_reply):
         """Submit under a new key. Half of the submissions for a retained ID repeat its target."""
@@ -247,5 +251,6 @@ def job_body(job_id, job):
     if job["kind"] == "webhook":
         return body | {"webhook": {"endpoint": "shop", "body": json.dumps(args)}, "retry": {"backoff_ms": 4_000}}
     call = {"task": job["kind"], "args": args, "timeout_ms": job["timeout_s"] and job["timeout_s"] * 1000}
+    call |= {"store_result": True} if stores_result(job["token"]) else {}
     retry = {"attempts": job["attempts"], "backoff_ms": 4_000, "jitter_ms": job.get("jitter_s", 0) * 1000}
     return body | {"call": call, "retry": retry}

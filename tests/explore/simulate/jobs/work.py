@@ -14,7 +14,7 @@ from msgspec import Meta
 from fencepost.worker.task import CURRENT_TRACKER, PermanentError
 from fencepost.worker.task_policy import RetryLater, TaskPolicy
 from tests.explore.simulate.bank import charges
-from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution
+from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution, stores_result
 from tests.explore.simulate.loop import LIFETIME
 
 STEP_S = 5
@@ -152,6 +152,14 @@ class Application:
         return releases.get(release, ({}, {}))
 
     def blocking(self, run, token: int, script: list):
+        self._call_blocking(run, token, script)
+        return _result(run, token)
+
+    async def awaited(self, run, token: int, script: list, declared: bool | None = None):
+        await self._call_async(run, token, script, declared)
+        return _result(run, token)
+
+    def _call_blocking(self, run, token, script):
         thread = SteppedThread.current()
         execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key, thread)
         behaviour = TASKS[execution.behaviour]
@@ -169,7 +177,7 @@ class Application:
                 return
         self._finish(execution, behaviour)
 
-    async def awaited(self, run, token: int, script: list, declared: bool | None = None):
+    async def _call_async(self, run, token, script, declared):
         execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key, declared=declared)
         behaviour = TASKS[execution.behaviour]
         if behaviour.hands_off:
@@ -302,6 +310,10 @@ class Application:
         del self._running[execution]
         execution.end, execution.ended_s = how, self._now_s()
         self._observer.ended(execution)
+
+
+def _result(run, token):
+    return [token, run.attempt] if run.job_id is not None and stores_result(token) else None
 
 
 def _rejects_every_token(run, token: Annotated[int, Meta(lt=0)], script: list):

@@ -20,6 +20,7 @@ from tests.support.processes import ENVIRON, ROOT
 OPERATIONS = Operations(Retrier("a", 30.0, lambda: 0.0, max))
 PROGRAM = """
 from decimal import Decimal
+from typing import Any, assert_type
 
 import fencepost
 
@@ -41,6 +42,16 @@ async def refund(order: int) -> None:
     fencepost.current_run().raise_if_cancelled()
 
 
+@fencepost.task("add", store_result=True)
+def add(event: int) -> Decimal | str:
+    return str(event)
+
+
+@fencepost.task("count", store_result=True)
+async def count(run: fencepost.Run) -> int:
+    return run.attempt
+
+
 def helper(order: int) -> None: ...
 
 
@@ -49,6 +60,12 @@ async def main(client: fencepost.Client, other: fencepost.AsyncClient) -> list[o
     client.submit("charge", args={"order": 42}, namespace="shop", id="a")
     client.put_schedule("shop/mail", task=fencepost.call(mail, to="x"), every=60)
     await other.submit(fencepost.call(mail, "x"), namespace="shop", id="a")
+    assert_type(client.submit(fencepost.call(add, 7), namespace="shop", id="a").result(timeout="5s"), Decimal | str)
+    assert_type(await (await other.submit(fencepost.call(count), namespace="shop", id="a")).result(), int)
+    assert_type(client.submit_many({"a": fencepost.call(count)}, namespace="shop")["a"].result(), int)
+    assert_type(client.submit("add", namespace="shop", id="a").result(), Any)
+    client.submit_many({"a": fencepost.call(count), "b": fencepost.NewJob(fencepost.call(add, 7))}, namespace="shop")
+    client.submit(fencepost.call(count), namespace="shop", id="a").result().upper()  # wrong
     fencepost.testing.Client().advance(60)
     await main(fencepost.testing.Client(), fencepost.testing.AsyncClient())
     fencepost.call(charge, oder=42)  # wrong
