@@ -43,8 +43,8 @@ class LiveOwner(FakeOwner):
         self.voter, self.machine = voter, voter.machine
         for table in ("head", "pools"):
             voter.db.execute(f"DELETE FROM {table}")
-        voter.db.execute("INSERT INTO head VALUES (1, ?, 1, 0, NULL, 0, 0, 0, 0, NULL, 0)", (CLUSTER,))
-        voter.db.execute("INSERT INTO pools VALUES ('default', 64, 0)")
+        voter.db.execute("INSERT INTO head VALUES (1, ?, 1, 0, NULL, 0, 0, 0, 0, NULL, 0, NULL)", (CLUSTER,))
+        voter.db.execute("INSERT INTO pools (name, capacity, revision) VALUES ('default', 64, 0)")
         self.commit(Acquire("node1"))
 
     def commit(self, op: Op) -> OpResult:
