@@ -263,7 +263,8 @@ class Bank:
         for payday in () if is_exclusion else soon:
             period = period_of(terms.per, payday.day)
             times = [each for each in self._forecast.times if period_of(terms.per, each.date()) == period]
-            self._vacated[period] = [payday.nominal, *times]
+            if times:  # otherwise a new time has moved it to before the creation
+                self._vacated[period] = [payday.nominal, *times]
         self._vacated = {period: times for period, times in self._vacated.items() if period not in served}
 
     def check_warned(self, overdue, warnings):
@@ -322,6 +323,8 @@ class Bank:
         self._forecast.take(lambda each: each.day in self._debts)
         self._restores.append((self._now(), position))
         self._advance()
+        former = (each.date() for each in self._forecast.times if not self._forecast.terms.has_time(each))
+        self._superseded_until = max([self._superseded_until, *(day for day in former if day in self._debts)])
 
     def requested(self, account, first, last):
         """Record a backfill or rerun. It must not start a payday that is still to come."""
