@@ -96,7 +96,7 @@ def find_cutover(old: Side, new: Side) -> Boundary:
     olds, news = _Positions(old, zone), _Positions(new, zone)
     cutover = max(olds.passed, news.passed)
     later = merge(*((position for position, _ in each.after(cutover)) for each in (olds, news)))
-    has_periods = not any(_is_long_interval(each) for each in (old_timing, new_timing))
+    has_periods = not any(is_long_interval(each) for each in (old_timing, new_timing))
     fits = _keeps_counts if has_periods else _keeps_gap
     for position in chain((cutover,), islice(later, _MAX_CANDIDATES)):
         cutover = position
@@ -129,7 +129,8 @@ def _recurring(side: Side) -> Timing:
     return timing
 
 
-def _is_long_interval(timing: Timing) -> bool:
+def is_long_interval(timing: Timing) -> bool:
+    """Return whether a timing is an interval of several days, which has no periods."""
     return isinstance(timing.trigger, Every) and timing.trigger.interval_s > DAY_S
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from fencepost.models.definitions import Caution
 from fencepost.runner.calendar import BadExpression, Timing, next_run
 from fencepost.runner.calendar.cron.fire_times import offset_s
+from fencepost.runner.calendar.cutover import is_long_interval, spacing_ms
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import Unit, before_date_ms, length_ms, per_of, unit_of
 from fencepost.runner.calendar.timing import last_run_ms
@@ -130,6 +131,8 @@ def _owed_after_ms(edit: StartEdit, new: Timing, now_ms: int) -> int:
     unit = unit_of(source.spec.trigger) or Unit.DAY
     if unit < Unit.DAY:
         return min(times_ms) - length_ms(unit)
+    if is_long_interval(old) or is_long_interval(new):  # the nearest new time stands for a former one
+        return min(times_ms) - (spacing_ms(old) if is_long_interval(old) else length_ms(unit)) // 2 - 1
     return before_date_ms(replace(new, start_ms=None), period_dates(per_of(unit), day_of(old, min(times_ms))).first)
 
 

@@ -195,6 +195,15 @@ def test_a_later_start_records_the_first_date_of_an_eastern_zone(site):
     assert finish(site, 46) == ([6, 45], ["period_omitted"])
 
 
+def test_a_later_start_records_the_run_of_an_interval_that_moves_to_the_week_before(tmp_path):
+    site, monday = Site(tmp_path), 4 * 24 + 6
+    site.deploy(file=[hourly("tick", every="7d", origin=at(monday - 7 * 24))])
+    site.deploy(file=[hourly("tick", every="7d", origin=at(monday - 8 * 24), start=at(monday))])
+    site.advance(monday - 24, monday, work=True)
+    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    assert (row["scheduled_for"], row["reason"]) == (at(monday - 24), "period_omitted")
+
+
 def test_a_change_of_after_is_refused_while_it_would_leave_a_day_out(site):
     chain = [hourly("load", cron="0 4 * * *"), hourly("tick", "pay", after="load")]
     site.advance(29)
