@@ -28,6 +28,7 @@ from bench.scenarios import (
     failover,
     filtered_lists,
     footprint,
+    groups,
     idle,
     idle_workers,
     late,
@@ -92,13 +93,14 @@ TARGET_SCENARIOS = (
 SCALING_SCENARIOS = (
     "filtered-lists",
     "blocked-work",
+    "groups",
     "submit-scaling",
     "stored-jobs",
     "large-burst",
     "outstanding",
     "late",
 )
-SUBMISSION_SCENARIOS = ("submit-cost", "read-cost", "submit-many", "submit-to-result")
+SUBMISSION_SCENARIOS = ("submit-cost", "read-cost", "submit-many", "submit-to-result", "group-locks")
 OPTIONAL_SCENARIOS = (
     "submissions",
     *SUBMISSION_SCENARIOS,
@@ -222,6 +224,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--applied", type=int, nargs="+", default=[1_000, 10_000], help="apply-cost: sizes")
     parser.add_argument("--per", nargs="+", choices=apply_cost.PERIODS, default=["month"], help="apply-cost: periods")
     parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
+    parser.add_argument("--groups", type=int, default=100_000, help="groups: waiting groups")
     parser.add_argument(
         "--outstanding", type=int, default=100_000, help="outstanding, late: failed or unfinished required runs"
     )
@@ -238,7 +241,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
 
 def _add_submission_arguments(parser: ArgumentParser) -> None:
     calls = submit_to_result.CALLS
-    parser.add_argument("--jobs", type=int, default=10_000, help="submissions, submit-scaling, stored-jobs: jobs")
+    parser.add_argument("--jobs", type=int, default=10_000, help="submissions, scaling: jobs")
     parser.add_argument("--delayed", type=int, default=1_000_000, help="million-jobs: jobs to load")
     parser.add_argument("--finished", type=int, default=200_000, help="voter-memory: jobs to run")
     parser.add_argument("--calls", nargs="+", choices=calls, default=calls, help="submit-to-result: ways to submit")
@@ -345,6 +348,7 @@ def _measure_submissions(options: Namespace, folder: Path) -> None:
         "read-cost": lambda: read_cost.run(folder, rounds, compared[0], jobs),
         "submit-many": lambda: submit_many.run(folder, rounds, compared[0], jobs, peers),
         "submit-to-result": lambda: submit_to_result.run(folder, rounds, systems, submissions),
+        "group-locks": lambda: submit_to_result.run_groups(folder, rounds, systems, jobs),
     }
     for name in SUBMISSION_SCENARIOS:
         if {name, "submissions"} & set(options.scenarios):
@@ -385,6 +389,7 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
         "outstanding": lambda: outstanding.run(folder, rounds, options.outstanding),
         "late": lambda: late.run(folder, rounds, options.outstanding),
         "blocked-work": lambda: blocked_work.run(folder, rounds, options.blocked),
+        "groups": lambda: groups.run(folder, rounds, options.groups, options.jobs),
         "submit-scaling": lambda: submit_cost.run_scaling(folder, rounds, build, options.jobs),
         "stored-jobs": lambda: stored_jobs.run(folder, rounds, build, options.jobs),
         "large-burst": lambda: schedule_burst.run_scaling(folder, rounds, build, options.burst),

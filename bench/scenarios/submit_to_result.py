@@ -24,6 +24,7 @@ TRIAL_SHARE: Final = 0.15
 """The size of a tuning trial, relative to a measurement."""
 CALLS: Final = ("batch", "single", "small", "random")
 SMALL_BATCHES: Final = (3, 20)
+JOBS_PER_GROUP: Final = 10
 ARRIVALS_PER_S: Final = 200
 ARRIVAL_CLIENTS: Final = 32
 """Enough that a client's previous call has usually returned when its next one is due."""
@@ -52,16 +53,24 @@ def submissions_for(calls: Sequence[str], jobs: int, clients: int) -> list[Submi
     return [submission for call in calls for submission in by_call[call]]
 
 
+def run_groups(folder: Path, rounds: int, systems: Systems, jobs: int) -> None:
+    """Compare groups that run one job at a time with Procrastinate's `lock`."""
+    compared = Systems(systems.builds[:1], {"procrastinate"} & set(systems.peers), systems.slots)
+    run(folder, rounds, compared, [Submission(jobs, groups=max(jobs // JOBS_PER_GROUP, 1))])
+
+
 def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submission]) -> None:
     """Tune the peers, then print the rates and ratios for each way to submit."""
     folders = (folder / f"submit-to-result{n}" for n in count())
+    groups = submissions[0].groups
     queues: dict[str, StartQueue] = {
-        f"Fencepost, {build.title}": partial(_running, folders, build, systems.slots) for build in systems.builds
+        f"Fencepost, {build.title}": partial(_running, folders, build, systems.slots, has_groups=bool(groups))
+        for build in systems.builds
     }
     names = [name for name in replicated.NAMES if name in systems.peers]
     with replicated.running(next(folders), names) as peers:
         if peers is not None:
-            trial = Submission(max(1, round(TRIAL_SHARE * submissions[0].jobs)))
+            trial = Submission(max(1, round(TRIAL_SHARE * submissions[0].jobs)), groups=groups)
             for name in names:
                 configurations = peers.configurations(name, systems.slots)
                 fastest = _find_fastest(configurations, trial)
@@ -81,11 +90,13 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
 
 
 @contextmanager
-def _running(folders: Iterator[Path], build: Build, slots: int) -> Iterator[JobQueue]:
+def _running(folders: Iterator[Path], build: Build, slots: int, *, has_groups: bool) -> Iterator[JobQueue]:
     """Start a new TLS cluster and one worker. Only `slots` differs from the defaults."""
     with runners.running(next(folders), runners.Setup(build, tls=True, delayed=True)) as voters:
         assert voters.delays is not None
         product = Product(voters, slots, noop_tasks.WORKER, limit_pool=False)
+        if has_groups:
+            voters.post("/v1/apply", {"pools": [{"name": "default", "per_group": {"limit": 1}}]})
         yield JobQueue(
             client=voters.default_client(),
             workers=voters.processes,
@@ -139,6 +150,8 @@ def targets_against(other: str, submission: Submission, slots: int) -> dict[str,
         return {WORKER_CPU: at_most(1), LATENCY: at_most(1)} if is_build else {}
     if is_build:
         return {RATE: at_least(1)}
+    if submission.groups:
+        return {RATE: at_least(2)}
     if slots == MANY_SLOTS and submission.per_call in PEER_TARGETS:
         return {RATE: PEER_TARGETS[submission.per_call]}
     return {}

@@ -28,6 +28,7 @@ class Submission(NamedTuple):
     Attributes:
         per_call: the jobs in each call, or None for a client's whole share. 1 uses the call for a single job.
         jobs_per_s: the mean rate of all clients, which call at random times. None for calls without a pause.
+        groups: the jobs of a batch are dealt to this many groups, each of which runs one job at a time.
     """
 
     jobs: int
@@ -35,11 +36,12 @@ class Submission(NamedTuple):
     per_call: int | None = None
     first: int = 0
     jobs_per_s: int | None = None
+    groups: int | None = None
 
     def __str__(self) -> str:
         """Describe how the jobs are submitted."""
         if self.per_call is None:
-            return "one batch"
+            return f"one batch in {self.groups:,} groups" if self.groups else "one batch"
         calls = "single calls" if self.per_call == 1 else f"batches of {self.per_call}"
         pace = f", {self.jobs_per_s} a second at random times" if self.jobs_per_s else ""
         return f"{calls} from {self.clients} clients{pace}"
@@ -70,10 +72,11 @@ class Timing(NamedTuple):
 
 
 class Calls(NamedTuple):
-    """A connected client. Both calls return once the jobs are durable, and raise otherwise."""
+    """A connected client. Each call returns once the jobs are durable, and raises otherwise."""
 
     submit_one: Callable[[int], object]
     submit_batch: Callable[[range], object]
+    submit_in_groups: Callable[[range, int], object] | None = None
 
 
 Connect = Callable[[str], AbstractContextManager[Calls]]
@@ -153,7 +156,10 @@ def _make_calls(calls: Calls, submission: Submission, client: int) -> Timing:
         if (early_s := started_s + offset_s - time.time()) > 0:
             time.sleep(early_s)
         called_s = time.perf_counter()
-        if submission.per_call == 1:
+        if submission.groups:
+            assert calls.submit_in_groups is not None, "only systems with groups are given them"
+            calls.submit_in_groups(orders, submission.groups)
+        elif submission.per_call == 1:
             calls.submit_one(orders[0])
         else:
             calls.submit_batch(orders)

@@ -22,9 +22,13 @@ def connect(config: str) -> Iterator[clients.Calls]:
         jobs = client.submit_many(batch, namespace="bench")
         assert all(jobs[job_id].created for job_id in batch)
 
+    def submit_in_groups(orders: range, groups: int) -> None:
+        batch = {f"Order-{order}": NewJob(TASK, {"order": order}, group=str(order % groups)) for order in orders}
+        client.submit_many(batch, namespace="bench")
+
     with Client.from_config(config) as client:
         list(client.schedules())  # opens a connection
-        yield clients.Calls(submit_one, submit_batch)
+        yield clients.Calls(submit_one, submit_batch, submit_in_groups)
 
 
 if __name__ == "__main__":
