@@ -11,7 +11,7 @@ from tests.support.management import NOW_MS, TENANT, cluster, decoded, insert_ro
 def add_work(db, namespace, each):
     """Give a namespace its own pool, `each` runs in three states, and `each` ranges of three skips."""
     schedule = replace(spec(namespace), pool=f"{namespace}-pool")
-    db.execute("INSERT OR IGNORE INTO pools VALUES (?, 1, 0)", (schedule.pool,))
+    db.execute("INSERT OR IGNORE INTO pools VALUES (?, 1, 0, NULL)", (schedule.pool,))
     for n in range(each):
         for offset, state in enumerate(("Pending", "Succeeded", "Unknown")):
             insert_run(db, f"{namespace}-{state}-{n}", schedule, NOW_MS + 3 * n + offset, state)
