@@ -5231,6 +5231,7 @@ components:
       - force
       - current
       - reasons
+      - verdict
       properties:
         verb:
           enum:
@@ -5239,7 +5240,7 @@ components:
           - rerun
           - trigger
         caution:
-          description: why the command may repeat an effect; null only if it cannot.
+          description: the verdict and its evidence in words; null only if the command is safe to run.
           type:
           - string
           - 'null'
@@ -5284,10 +5285,13 @@ components:
           description: the command line, with the mark, so that it does nothing once the work has changed.
           type: string
         reasons:
-          description: those of `caution`, as codes and facts. Successful and unfinished runs come first.
+          description: that evidence, as rows. Successful and unfinished runs come first.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
+        verdict:
+          description: '`never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.'
+          type: string
     AddCredentialBody:
       description: Body of POST /v1/credentials/add.
       type: object
@@ -6029,12 +6033,15 @@ components:
           description: for a backfill that relies on this response.
           type: string
         reasons:
-          description: those of the caution among `warnings`, as codes and facts; omitted if there are none.
+          description: its evidence, as rows; omitted if there are none. The last of `warnings` has them in words.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
         awaits_run:
           description: as in a run's details.
+          type: string
+        verdict:
+          description: as in a run's details; omitted if the range has nothing to examine.
           type: string
     Backfilled:
       description: The created runs and the omitted occurrences.
@@ -8416,7 +8423,8 @@ components:
             it.
           type: string
         reasons:
-          description: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
+          description: the evidence that its rerun calls for caution; omitted if it has a refusal that `needs` would
+            not lift.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
@@ -8437,6 +8445,9 @@ components:
           type: boolean
         group:
           description: for a rerun or resolution, an opaque key that is equal for runs that failed in the same way.
+          type: string
+        verdict:
+          description: as in a run's details; omitted like `reasons`.
           type: string
       required:
       - run
@@ -8819,6 +8830,8 @@ components:
       - resolve_command
       - reasons
       - guidance
+      - verdict
+      - next_step
       properties:
         namespace:
           type: string
@@ -8861,8 +8874,8 @@ components:
           - string
           - 'null'
         may_have_run:
-          description: this work, or other work that its command runs, may be partly or fully done, because it was
-            cut off or another run may have done it.
+          description: this work, or other work that its command runs, was cut off, or another run may have done
+            it. It is false after an ordinary failure, which only `verdict` and the caution show.
           type: boolean
         note:
           description: what to know or do first, in full sentences, including the caution of `action`; may be empty.
@@ -8878,13 +8891,12 @@ components:
             override or a choice between two definitions, or another item of the list has the same command.
           $ref: '#/components/schemas/ActionForm'
         reasons:
-          description: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from
-            them.
+          description: the evidence for the verdict, as rows, also if there is no `action`.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
         guidance:
-          description: '`note` without the reasons.'
+          description: the part of `note` that says why it cannot run, or what running it does.
           type: string
         params:
           description: of a manual run, in lists; absent if the caller may not read its evidence.
@@ -8899,6 +8911,12 @@ components:
           type: string
         holder_arguments:
           description: those of that run; absent also if it was pruned.
+          type: string
+        verdict:
+          description: '`never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.'
+          type: string
+        next_step:
+          description: the part of `note` that names commands.
           type: string
     OutstandingGroupForm:
       description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
@@ -9647,8 +9665,7 @@ components:
         leader:
           type: string
     ReasonForm:
-      description: 'A reason for caution: a stable code with the facts that apply to it. Clients must tolerate unknown
-        codes.'
+      description: 'A row of evidence: its kind, and the facts that apply to it. Clients must tolerate unknown codes.'
       type: object
       required:
       - code
@@ -9656,7 +9673,7 @@ components:
         code:
           type: string
         text:
-          description: the reason in words, which may change; absent if it calls for no caution.
+          description: the row in words, which may change; absent if it calls for no caution.
           type:
           - string
           - 'null'
@@ -9683,18 +9700,10 @@ components:
           type:
           - string
           - 'null'
-        before_rewind:
-          description: '`at` is the time of a later clock rewind, which replaced the event''s own.'
-          type: boolean
         attempt:
-          description: the number of one of the work's own attempts.
+          description: the latest of the work's own attempts that ended in this way.
           type:
           - integer
-          - 'null'
-        duration_s:
-          description: how long that attempt ran, or the age of the backup.
-          type:
-          - number
           - 'null'
         count:
           description: the number of further runs or of attempts.
@@ -9711,23 +9720,13 @@ components:
           type: array
           items:
             type: string
-        command:
-          description: the rerun with the new definition.
-          type:
-          - string
-          - 'null'
         dependants:
           description: NAMESPACE/NAME of the schedules that it concerns, if the work's success would start them.
           type: array
           items:
             type: string
         upstream:
-          description: NAMESPACE/NAME of the schedule whose reason it is, if the command runs that upstream.
-          type:
-          - string
-          - 'null'
-        holder:
-          description: the run or resolution that holds the work's period of `once`, in words.
+          description: NAMESPACE/NAME of the schedule that it concerns, if the command runs that upstream.
           type:
           - string
           - 'null'
@@ -10371,7 +10370,7 @@ components:
           - string
           - 'null'
         reasons:
-          description: '`caution` as codes and facts.'
+          description: '`caution` as rows.'
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
@@ -11790,13 +11789,16 @@ components:
           description: for a rerun or redelivery that relies on this response; present if it has finished.
           type: string
         reasons:
-          description: those of `caution`, as codes and facts; omitted if there are none.
+          description: the evidence for the verdict, as rows; omitted if there are none.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
         awaits_run:
           description: present while that run is unfinished, and has the parameters of this work or of a dependant
             that its success starts. Its effects may not show yet, so wait for its result before a rerun.
+          type: string
+        verdict:
+          description: 'present if it has finished: `never_launched`, `may_have_run` or `succeeded`.'
           type: string
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with

@@ -12,7 +12,7 @@ from fencepost.client.records import AnyRun, is_manual, is_of_job, schedule_of
 from fencepost.client.review import describe_awaited
 from fencepost.models.calls import Read
 from fencepost.models.outstanding.resolutions import DONE, RangePreview, ResolveRangeBody
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.runs import RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 

@@ -7,7 +7,6 @@ from typing import Final
 from fencepost.models.common import BulkAction
 from fencepost.models.outstanding.outstanding_work import OutstandingForm
 from fencepost.models.rerun.marks import Mark
-from fencepost.models.rerun.reason_codes import OWN_ATTEMPTS
 
 _CAUTION: Final = (
     "Rerunning one manual run of {name} outdates the commands of the others, because they may be the same work with a"
@@ -43,7 +42,7 @@ def _combine(items: Sequence[OutstandingForm]) -> BulkAction | None:
     filters = ["--schedule", runs[0].name, "--outstanding", "--since", runs[0].at, "--until", runs[-1].at]
     for state in states:
         filters += ["--state", state]
-    may_need_override = any(reason.code in OWN_ATTEMPTS for each in runs for reason in each.reasons)
+    may_need_override = any(reason.attempt is not None for each in runs for reason in each.reasons)
     bulk = BulkAction(
         verb="rerun",
         filters=tuple(filters),

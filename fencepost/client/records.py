@@ -79,10 +79,13 @@ def describe_reason(reason: str) -> str:
 
 
 def may_have_run_despite_skip(row: AnyRun) -> bool:
-    """Return whether a restore may have lost the run of outstanding work that is skipped for another reason."""
+    """Return whether a restore may have lost the run of outstanding work that is skipped for another reason.
+
+    The row of a restore that only fell within its period has a time. A voter of 0.12.0 sends `after_backup`.
+    """
     if row.state != "Skipped" or row.reason == "restored" or not row.outstanding:
         return False
-    return any(each.code == "after_backup" for each in row.outstanding.reasons)
+    return any(each.code in {"restored", "after_backup"} and not each.at for each in row.outstanding.reasons)
 
 
 def restore_notes(row: AnyRun) -> list[str]:

@@ -1,4 +1,4 @@
-"""Summarizes the matches of a bulk rerun by error and by reason for caution, for the CLI and the console."""
+"""Summarizes the matches of a bulk rerun by error and by verdict and evidence, for the CLI and the console."""
 
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, NamedTuple
@@ -6,16 +6,15 @@ from typing import Final, NamedTuple
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
 from fencepost.client.records import last_attempt
-from fencepost.client.review import word_for_group
 from fencepost.models.bulk import MatchForm
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, Assessment
 from fencepost.models.runs import RunForm
 
 _CANCELLED: Final = "It was cancelled; check that it is still wanted."
-_UNEXPLAINED: Final = "Its rerun may repeat an effect; the run's details have the reason."
 
 
 class Group(NamedTuple):
-    """The matches that share an error or a reason for caution."""
+    """The matches that share an error, a verdict or a row of evidence."""
 
     text: str
     matches: Sequence[MatchForm]
@@ -69,28 +68,23 @@ def _last_error_of(match: MatchForm) -> str:
 
 
 def count_cautions(matches: Sequence[MatchForm]) -> list[Group]:
-    """Return every reason once, with those that report a success first. None is omitted, however many there are."""
-    by_text: dict[str, list[MatchForm]] = {}
-    successes = set[str]()
+    """Return every verdict and row once: the verdicts first, and then the successes. None is omitted."""
+    by_row: dict[tuple[int, str], list[MatchForm]] = {}
     for match in matches:
-        for text, is_success in dict(_cautions_of(match)).items():
-            by_text.setdefault(text, []).append(match)
-            if is_success:
-                successes.add(text)
-    groups = [Group(text, concerned) for text, concerned in by_text.items()]
-    return sorted(groups, key=lambda group: (group.text not in successes, -len(group.matches)))
+        for row in dict.fromkeys(_rows_of(match)):
+            by_row.setdefault(row, []).append(match)
+    ordered = sorted(by_row, key=lambda row: (row[0], -len(by_row[row])))
+    return [Group(text, by_row[rank, text]) for rank, text in ordered]
 
 
-def _cautions_of(match: MatchForm) -> Iterator[tuple[str, bool]]:
-    """Yield each sentence, and whether it reports a success."""
+def _rows_of(match: MatchForm) -> Iterator[tuple[int, str]]:
+    """Yield each sentence with its rank."""
+    doubt = Assessment(match.verdict or MAY_HAVE_RUN, match.reasons or ())
+    if doubt.rows or match.in_doubt:
+        yield 0, doubt.describe()
+    yield from ((1 if each.successes else 2, each.text) for each in doubt.reasons if each.text)
     if match.cancelled:
-        yield _CANCELLED, False
-    if match.reasons:
-        for reason in match.reasons:
-            if text := word_for_group(reason):
-                yield text, reason.successes > 0 or reason.code == "attempt_succeeded"
-    elif match.in_doubt:
-        yield _UNEXPLAINED, False
+        yield 2, _CANCELLED
 
 
 def needed_overrides(match: MatchForm) -> tuple[str, ...]:

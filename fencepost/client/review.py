@@ -4,17 +4,13 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from fencepost.client.records import is_manual, may_be_complete, parameter_assignments
 from fencepost.client.rerun_dependants import describe_starts, describe_warnings
 from fencepost.error_digest import may_be_truncated
 from fencepost.models.bulk import RerunBatchBody
 from fencepost.models.jobs import JobForm
 from fencepost.models.outstanding.resolutions import PARTLY_DONE
-from fencepost.models.rerun.reason_codes import CODES
-from fencepost.models.rerun.reason_text import describe_reasons
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import SUCCEEDED, ReasonForm
 from fencepost.models.runs import EventForm, ShowForm
 
 RUN_MEANS: Final = "none of it was done"
@@ -102,12 +98,9 @@ def is_blocked_by_period(run: ShowForm) -> bool:
 
 def describe_doubts(run: ShowForm) -> list[str]:
     """Return sentences on the reports that a person needs for any answer."""
-    applies = {
-        "Its worker reported that the work may be complete.": may_be_complete(run),
-        "It may have run again after the backup that was restored.": run.restored,
-    }
     partly = [_describe_partly_done(each) for each in run.events if each.op == PARTLY_DONE]
-    return [*partly, *(sentence for sentence, is_true in applies.items() if is_true)]
+    is_unexplained = may_be_complete(run) and run.verdict != SUCCEEDED
+    return [*partly, *["Its worker reported that the work may be complete."] * is_unexplained]
 
 
 def _describe_partly_done(event: EventForm) -> str:
@@ -115,19 +108,10 @@ def _describe_partly_done(event: EventForm) -> str:
     return f"Reported as partly done by {event.actor} at {event.at}{words}."
 
 
-def describe_rerun(run: ShowForm, *, in_group: bool = False) -> list[str]:
-    """Return sentences on what a rerun would do that the person may not expect, beginning with its caution."""
+def describe_rerun(run: ShowForm) -> list[str]:
+    """Return the evidence for its verdict, and then what else a rerun would do that the person may not expect."""
     dependants = run.dependants or ()
-    sentences = list(map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)]))
-    reasons = [text for each in run.reasons or () if (text := word_for_group(each) if in_group else each.text)]
-    return [*reasons, *sentences]
-
-
-def word_for_group(reason: ReasonForm) -> str | None:
-    """Leave out how long an attempt ran, so that hundreds of runs can share one sentence."""
-    if reason.attempt is None or reason.duration_s is None or reason.code not in CODES:
-        return reason.text
-    return describe_reasons([replace(reason, duration_s=None, text=None)])
+    return [*run.assessment.rows, *map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)])]
 
 
 def rerun_body(run_ids: Sequence[str], mark: str | None, *, current: bool = False) -> RerunBatchBody:

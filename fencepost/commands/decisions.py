@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.cli.arguments import schedule_or_job_name
-from fencepost.cli.output import Bad, Page, Part, Verbatim
+from fencepost.cli.output import Page, Part, Verbatim
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.text import outstanding_text
@@ -47,8 +47,9 @@ def _listing(items: Sequence[DecisionForm]) -> Page:
 def _describe(item: DecisionForm) -> Iterator[Part]:
     if (advice := item.advice) is None:
         return
-    sentences = (outstanding_text.headline(advice), _CAUSES.get(item.cause), advice.full_note)
-    yield Bad(" ".join(filter(None, sentences)))
+    yield from outstanding_text.describe(
+        advice, f"{outstanding_text.headline(advice)} {_CAUSES.get(item.cause, '')}".rstrip()
+    )
     yield from (Verbatim(f"  | {printable(error)}") for error in item.errors)
     if advice.params:
         yield Verbatim(f"  parameters: {advice.params_text}")

@@ -10,7 +10,7 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import OutstandingGroupForm
-from fencepost.models.rerun.reason_text import describe_reasons
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import ConditionKey
 
@@ -100,8 +100,13 @@ def _describe_with_fewer_reasons(group: OutstandingGroupForm) -> Iterator[str]:
     view = "runs --outstanding" if latest.run_id is None else f"show {latest.run_id}"
     cautions = [each for each in latest.reasons if each.text]
     for limit in reversed(range(len(cautions))):
-        caution = f"{describe_reasons(cautions, limit)} First check every reason in `fencepost {view}`."
-        yield _describe_latest(replace(group, latest=latest.with_note(caution)))
+        successes = sum(each.successes for each in cautions[limit:])
+        omitted = f"Not shown: {len(cautions) - limit} more, with {successes} runs that succeeded."
+        hidden = [replace(each, text=None) for each in cautions[limit:]]
+        rest = ReasonForm("unrecorded", f"{omitted} First check every reason in `fencepost {view}`.")
+        yield _describe_latest(
+            replace(group, latest=replace(latest, reasons=(*cautions[:limit], rest, *hidden)).with_note())
+        )
 
 
 def _describe_latest(group: OutstandingGroupForm) -> str:

@@ -11,7 +11,7 @@ from fencepost.console.account import Fetched
 from fencepost.models.calls import Read
 from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED
 from fencepost.models.outstanding.resolutions import DONE
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.runs import RunForm, ShowForm
 from fencepost.models.schedules import REPEATS_MANUAL_RUN, BackfillForm
 

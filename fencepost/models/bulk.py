@@ -10,7 +10,7 @@ from fencepost.models.common import ActionForm, JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
 from fencepost.models.outstanding.resolutions import RESOLVABLE, Decision
 from fencepost.models.rerun.marks import MarkText
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
 
 BulkAction: TypeAlias = Literal["rerun", "cancel", "resolve", "retry_now"]
@@ -58,7 +58,8 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         action: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
         error: for a rerun or resolution, the line that explains the latest failure, if the caller may read it.
         earlier_errors: the other errors of the attempts that launched, oldest first; omitted if there are none.
-        reasons: why its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
+        verdict: as in a run's details; omitted like `reasons`.
+        reasons: the evidence that its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
         needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
         cancelled: present if it is to be rerun, but its latest request was a cancellation. It may have ended in any state.
         group: for a rerun or resolution, an opaque key that is equal for runs that failed in the same way.
@@ -78,6 +79,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     earlier_errors: tuple[str, ...] | UnsetType = UNSET
     cancelled: bool | UnsetType = UNSET
     group: str | UnsetType = UNSET
+    verdict: str | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):

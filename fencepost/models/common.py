@@ -9,8 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.rerun.marks import Mark
-from fencepost.models.rerun.reason_text import describe_reasons
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, SENTENCES, Assessment, ReasonForm
 from fencepost.worker.protocol.targets import NAME_PATTERN
 
 # Per request. The state machine enforces these too, so changing one needs a new cluster version.
@@ -91,7 +90,7 @@ LOST_RESULT_CODES: Final = frozenset({"job_outcome_unknown", "key_before_restore
 """Error codes of a change whose result was pruned or lost in a restore. Its outcome is unknown, and stays so on a retry."""
 
 
-UNCHECKED: Final = "This work may already be done; check its effects first."
+UNCHECKED: Final = f"{SENTENCES[MAY_HAVE_RUN]} Check its effects first."
 """The caution of a command whose work nothing has examined, such as one in a result that an earlier release stored."""
 
 
@@ -99,8 +98,9 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     """A command that runs past work, with what to know before you run it. Every interface words it through this class.
 
     Attributes:
-        caution: why the command may repeat an effect; null only if it cannot.
-        reasons: those of `caution`, as codes and facts. Successful and unfinished runs come first.
+        verdict: `never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.
+        caution: the verdict and its evidence in words; null only if the command is safe to run.
+        reasons: that evidence, as rows. Successful and unfinished runs come first.
         run_id: for `rerun` and `redeliver`.
         schedule: NAMESPACE/NAME, for `backfill` and `trigger`.
         first: the start of a backfill, or of an endpoint's redelivery.
@@ -126,10 +126,12 @@ class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "la
     mark: str | UnsetType = UNSET
     line: str | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] = ()
+    verdict: str = MAY_HAVE_RUN
 
-    def with_reasons(self, reasons: tuple[ReasonForm, ...]) -> Self:
-        """Return it with these reasons, whose caution replaces the default one."""
-        return replace(self, reasons=reasons, caution=describe_reasons(reasons))
+    def assessed(self, assessment: Assessment) -> Self:
+        """Return it with a verdict, whose caution replaces the default one. Only doubt makes work need force."""
+        assessment = assessment.covering(Assessment()) if self.force else assessment
+        return replace(self, verdict=assessment.verdict, reasons=assessment.reasons, caution=assessment.caution)
 
     def offered(self, mark: Mark | str | None) -> Self:
         """Return it with its mark, and with `command` as a field for scripts."""

@@ -15,7 +15,7 @@ from fencepost.models.outstanding.outstanding_work import OutstandingForm
 from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.models.periods import RunPeriodForm
 from fencepost.models.rerun.marks import MarkText
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, Assessment, ReasonForm
 from fencepost.models.status.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.wording import describe_attempt_end, failure_line
 from fencepost.worker.protocol.worker_pod import WorkerPod
@@ -382,8 +382,9 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
         idempotent: the setting that applies to it, if any.
         will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
+        verdict: present if it has finished: `never_launched`, `may_have_run` or `succeeded`.
         caution: present if it ended without success, and running it again may repeat an effect.
-        reasons: those of `caution`, as codes and facts; omitted if there are none.
+        reasons: the evidence for the verdict, as rows; omitted if there are none.
         awaits_run: present while that run is unfinished, and has the parameters of this work or of a dependant that its
             success starts. Its effects may not show yet, so wait for its result before a rerun.
         mark: for a rerun or redelivery that relies on this response; present if it has finished.
@@ -421,6 +422,11 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     mark: str | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
     awaits_run: str | UnsetType = UNSET
+    verdict: str | UnsetType = UNSET
+
+    @property
+    def assessment(self) -> Assessment:
+        return Assessment(self.verdict or MAY_HAVE_RUN, self.reasons or ())
 
     @property
     def errors(self) -> list[str]:

@@ -12,7 +12,7 @@ from fencepost.models.params import ParamValues
 from fencepost.models.periods import RecentPeriodForm, RunPeriodForm
 from fencepost.models.recovery.attestations import SkippedMeanwhile
 from fencepost.models.rerun.marks import MarkText
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, Assessment, ReasonForm
 
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 StallKind = Literal["blocked", "behind"]
@@ -498,7 +498,8 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
         before_creation: how many of them predate the schedule.
         may_have_run: how many of them need `force`, because they may already have run.
         mark: for a backfill that relies on this response.
-        reasons: those of the caution among `warnings`, as codes and facts; omitted if there are none.
+        verdict: as in a run's details; omitted if the range has nothing to examine.
+        reasons: its evidence, as rows; omitted if there are none. The last of `warnings` has them in words.
         awaits_run: as in a run's details.
     """
 
@@ -512,6 +513,17 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     mark: str | UnsetType = UNSET
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
     awaits_run: str | UnsetType = UNSET
+    verdict: str | UnsetType = UNSET
+
+    @property
+    def assessment(self) -> Assessment:
+        return Assessment(self.verdict or MAY_HAVE_RUN, self.reasons or ())
+
+    @property
+    def other_warnings(self) -> list[str]:
+        """Those of `warnings` that are not the caution."""
+        warnings = self.warnings or []
+        return warnings[:-1] if self.assessment.rows else warnings
 
 
 class Backfilled(Decided):

@@ -73,7 +73,7 @@ async def test_every_interface_shows_how_far_cancelled_work_got(
     assert msgspec.convert(decoded(job), JobForm).started is started
     shown = printed(["show", run_id], run, tmp_path, capsys)
     assert in_cli in shown
-    may_be_complete = "may be complete" in shown or "may have finished" in shown
+    may_be_complete = "may be complete" in shown or "may have run, wholly or in part" in shown
     assert may_be_complete is (started is not False), "a failure at a stop request may follow the effect too"
     assert ("started" in printed(["job", "show", "demo/42"], job, tmp_path, capsys)) is (started is not None)
     table = printed(["jobs"], await owner.ask("GET", "/v1/jobs"), tmp_path, capsys)

@@ -8,7 +8,7 @@ from pathlib import Path
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import ConditionType
-from fencepost.models.rerun.reason_codes import CODES
+from fencepost.models.rerun.verdicts import EVIDENCE
 from fencepost.runner.authorization import LISTENERS, ROLES
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt, attempt_commands, run
@@ -156,9 +156,8 @@ def outcomes() -> str:
 
 
 def cautions() -> str:
-    """Return the Markdown table of reasons for caution."""
-    rows = ((f"`{name}`", code.applies, str(code.may_have_run)) for name, code in CODES.items())
-    return _markdown_table(("Code", "Reason for caution", "`may_have_run`"), rows)
+    """Return the Markdown table of the kinds of evidence."""
+    return _markdown_table(("Code", "Evidence"), ((f"`{code}`", meaning) for code, meaning in EVIDENCE.items()))
 
 
 def conditions() -> str:

@@ -8,13 +8,17 @@ INTRODUCTIONS = {
 design](../../runner/DESIGN.md#state-machines) the commands. *Unless* lists the reasons for a rejection, in the \
 order of evaluation.""",
     "reference/cautions.md": """\
-# Reasons for caution
+# Verdicts and evidence in JSON
 
-A [caution](../jobs/run-work-again.md#cautions) says why a command could repeat work. In JSON, an outstanding item, \
-its `action` and a run's details each have a list of `reasons`. A reason has a code from this table, its facts, and \
-its sentence as `text`. One that comes from a dependant names the affected schedules in `dependants`. `caution` \
-joins those sentences, and an item's `note` repeats them. The last column shows whether the reason sets the item's \
-`may_have_run`. The wording may change, and later releases may add codes.""",
+An outstanding item, its `action`, a finished run's details and the previews of a rerun or backfill each have a \
+[verdict](../jobs/run-work-again.md#verdicts). Its evidence is in `reasons`. Each row has a code from the table \
+below, its facts, and its sentence as `text`. The wording may change, and later releases may add codes.
+
+| Field | Value |
+|---|---|
+| `verdict` | `never_launched`, `may_have_run` or `succeeded`. Treat any other value, or none, as `may_have_run`. |
+| `caution` | The verdict and its rows as text; null if no row has a `text`. An item's `note` repeats it. |
+| `may_have_run` | True if an item has any row besides `attempt_failed`, `stands_in`, `edited` and `upstream_run`. |""",
     "reference/conditions.md": """\
 # Conditions
 

@@ -75,7 +75,7 @@ def evidence_of(combination, caution, rival_fields, new_run):
         fields["edits"] = caution.Edits(*fields["edits"])
     if "dependant" in fields:
         fields["dependants"] = {"demo/mail": evidence_of([fields.pop("dependant")], caution, rival_fields, new_run)}
-    return caution.Evidence(**fields)
+    return caution.Evidence(**{name: fields[name] for name in fields.keys() & caution.Evidence.__struct_fields__})
 
 
 def read_decisions():

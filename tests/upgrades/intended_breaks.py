@@ -5,9 +5,13 @@ start of each missing line, and must match at least one. Empty these tables when
 """
 
 _KILLED_PROCESSES = {r".*(200|answer|-> )\.killed_processes\b": "no list that only workers before 0.12.0 could fill"}
+_CAUTION_FACTS = {
+    r".*\.reasons(\[\])?\.(before_rewind|duration_s|command|holder)\b": "one verdict, with rows of evidence"
+}
 
 INTENDED_BREAKS: dict[str, dict[str, str]] = {
     "declared": {
+        **_CAUTION_FACTS,
         **_KILLED_PROCESSES,
         r".*(/resolve/range 200|\.resolve_range\(\))\.warnings": "no warning that `max_runs` has made needless",
         r"python fencepost\.Resolve(Range|Period)Result(\.|\((5: )?)warnings": "likewise; a period keeps its own",

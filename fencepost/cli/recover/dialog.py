@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from typing import Final, Self
 
@@ -19,6 +19,8 @@ EACH: Final = "each"
 YES: Final = "yes"
 NO: Final = "no"
 INFO: Final = "info"
+HELP: Final = "?"
+_INFO_LINE: Final = f"  {INFO[0]}  {INFO}: show all details"
 MAX_TEXT_CHARS: Final = 500
 """The limit of `because`, which is the lowest of any text in the audit log."""
 _NOT_TEXT: Final = frozenset({"name", "text", "y", "yes", "n", "no", "d", "r"})
@@ -41,6 +43,7 @@ class Dialog:
         pause: waits for a number of seconds.
         fits: returns whether the terminal can show all of a page at once.
         subjects: of its prompts.
+        explained: by key, the line of the menu that was printed last. It is repeated only on request.
     """
 
     write: Callable[[Sequence[Part]], None]
@@ -48,6 +51,7 @@ class Dialog:
     pause: Callable[[float], None]
     fits: Callable[[Sequence[Part]], bool] = lambda _: True
     subjects: Sequence[Subject] = ()
+    explained: dict[str, Part] = field(default_factory=dict)
 
     def about(self, subjects: Iterable[Subject]) -> Self:
         return replace(self, subjects=tuple(subjects))
@@ -64,33 +68,40 @@ class Dialog:
             screen: what is known. Its details are behind a key if the terminal has no room for them.
             reminder: names the work directly above the prompt, if the top of the screen scrolls away.
         """
-        page = in_full(screen)
-        if not self.fits([*page, *_list_choices(choices, has_info=False), question]):
-            below = [*_list_choices(choices, has_info=True), question]
-            page = shortened(screen, lambda parts: self.fits([*parts, *below]))
+        page, menu = in_full(screen), self._unexplained(_list_choices(choices))
+        if not self.fits([*page, "", *menu, question]):
+            page = shortened(screen, lambda parts: self.fits([*parts, "", *menu, _INFO_LINE, question]))
         while True:
             has_info = page != in_full(screen)
-            parts = [*page, *_list_choices(choices, has_info=has_info)]
+            parts = [*page, "", *menu, *[_INFO_LINE] * has_info]
             if reminder is not None and not self.fits([*parts, question]):
                 parts += ["", reminder]
             self.show("", *parts)
-            chosen = self._read_choice(kind, question, [*choices, INFO] if has_info else list(choices))
+            chosen = self._read_choice(kind, question, choices, has_info=has_info)
             if chosen != INFO:
                 return chosen
             page = in_full(screen)
 
-    def _read_choice(self, kind: Kind, question: str, words: Sequence[str]) -> str:
-        initials = ",".join(word[0] for word in (*words, LATER, QUIT))
+    def _unexplained(self, lines: Mapping[str, Part]) -> list[Part]:
+        """Return the lines whose key is new, or meant something else at its last question."""
+        new = {key: line for key, line in lines.items() if self.explained.get(key) != line}
+        self.explained.update(new)
+        return list(new.values())
+
+    def _read_choice(self, kind: Kind, question: str, choices: Mapping[str, str], *, has_info: bool) -> str:
+        words = [*choices, *[INFO] * has_info]
+        initials = ",".join(word[0] for word in (*words, LATER, QUIT, HELP))
         while typed := self._ask(kind, f"{question} [{initials}] ", words).lower():
             # No other prefix counts: "no" must not be taken for "not needed".
             if chosen := next((word for word in words if typed in {word, word[0]}), None):
                 return chosen
-            self.show(Warn(f"Type one of the letters {initials}."))
+            self.show(*([] if typed == HELP else [Warn(f"Type one of {initials}.")]), *_list_choices(choices).values())
         return LATER
 
     def ask_text(self, kind: Kind, question: str) -> str | None:
         """Return a line for the audit log; None for later."""
-        self.show("At the next question, an empty line discards your answer.")
+        if hint := self._unexplained({"": "Whenever you are asked for text, an empty line discards your answer."}):
+            self.show(*hint)
         while typed := self._ask(kind, f"{question} "):
             if typed.lower().rstrip(".!") in _RETRACTIONS:
                 break
@@ -134,10 +145,10 @@ class Dialog:
         return "" if typed.lower() in {LATER, LATER[0]} else typed
 
 
-def _list_choices(choices: Mapping[str, str], *, has_info: bool) -> list[Part]:
-    info = f"  {INFO[0]}  {INFO}: show all details  " if has_info else ""
-    others = f"{info}  {LATER[0]}  {LATER} (or press Enter)    {QUIT[0]}  {QUIT}"
-    return ["", *(f"  {word[0]}  {word}: {explanation}" for word, explanation in choices.items()), Verbatim(others)]
+def _list_choices(choices: Mapping[str, str]) -> dict[str, Part]:
+    others = f"  {LATER[0]}  {LATER} (or press Enter)    {QUIT[0]}  {QUIT}    {HELP}  show this menu again"
+    lines = {word[0]: f"  {word[0]}  {word}: {explanation}" for word, explanation in choices.items()}
+    return {**lines, HELP: Verbatim(others)}
 
 
 def _parse_numbers(text: str, numbers: Collection[int]) -> set[int] | None:

@@ -43,7 +43,8 @@ class Item[T]:
     Attributes:
         version: changes whenever an earlier answer must not be used.
         count: of the occurrences that it stands for.
-        cautions: sentences that are shown before any answer.
+        verdict: as a sentence.
+        cautions: its evidence, and whatever else is shown before any answer.
         obstacle: why no answer can run it, and the next command.
         awaits_run: an unfinished run that may do the same work, or start it. No answer can run it meanwhile.
         doubted: the dependants that its success starts, although another run may have done their work.
@@ -58,6 +59,7 @@ class Item[T]:
     work: T
     cells: Sequence[str]
     version: Hashable
+    verdict: str
     count: int = 1
     cautions: Sequence[str] = ()
     obstacle: Sequence[Part] = ()
@@ -80,14 +82,9 @@ class Item[T]:
 
 
 class Topic[T](Protocol):
-    """A numbered list of similar work.
-
-    Attributes:
-        run_help: what running one of them does.
-    """
+    """A numbered list of similar work."""
 
     headings: tuple[str, ...]
-    run_help: str
 
     def fetch(self, numbers: Sequence[int]) -> list[Item[T]]:
         """Read those that still need an answer, and report what became of the others."""
@@ -130,7 +127,8 @@ def ask[T](session: Session, topic: Topic[T], numbers: Sequence[int]) -> None:
 def _choices_key[T](item: Item[T]) -> Hashable:
     if item.stands_alone:
         return item.number
-    return bool(item.obstacle), bool(item.awaits_run), item.canceller, item.is_edited, item.runs_alone, item.is_surplus
+    is_blocked = bool(item.obstacle), bool(item.awaits_run)
+    return item.verdict, is_blocked, item.canceller, item.is_edited, item.runs_alone, item.is_surplus
 
 
 def _ask_once[T](session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
@@ -197,7 +195,7 @@ def _leave_for_later[T](session: Session, topic: Topic[T], items: Sequence[Item[
     if not session.is_operator:
         session.refer_to_operator()
     if items[0].obstacle:  # the cautions do not name the work
-        session.refer(topic.headline(items[:1]), *items[0].all_cautions, *items[0].obstacle)
+        session.refer(topic.headline(items[:1]), items[0].verdict, *items[0].all_cautions, *items[0].obstacle)
     return []
 
 
@@ -205,7 +203,7 @@ def _choose[T](
     session: Session, dialog: Dialog, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]
 ) -> str:
     """Show the work, and return the answer to the first question."""
-    headline, choices = topic.headline(items), _choices(session, topic, items)
+    headline, choices = topic.headline(items), _choices(session, items)
     screen = [session.take_heading(), headline, *topic.introduce(items)]
     screen += [*_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items), *describe_trial(session, trial)]
     if RUN in choices:
@@ -231,7 +229,7 @@ def _count[T](items: Sequence[Item[T]]) -> int:
 
 
 def _list[T](topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Part]:
-    """Yield the first rows, and then the cautions of all rows, so that no list pushes them off the screen."""
+    """Yield the first rows, and then the verdict and cautions of all rows, so that no list pushes them off the screen."""
     if len(items) > 1:
         yield from ("", Table(("#", *topic.headings), [(each.number, *each.cells) for each in items[:limit]]))
     if len(items) > limit:
@@ -240,8 +238,7 @@ def _list[T](topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[
     for item in items:
         for caution in item.all_cautions:
             numbers_by_caution.setdefault(caution, []).append(item.number)
-    if numbers_by_caution:
-        yield "Fencepost cannot see the effects, so check before you answer:"
+    yield items[0].verdict if len(items) == 1 else f"For each: {items[0].verdict}"
     for caution, numbers in numbers_by_caution.items():
         which = "" if len(numbers) == len(items) else f"#{format_numbers(numbers)}: "
         yield Warn(f"- {which}{caution}")
@@ -254,12 +251,12 @@ def _describe_obstacles[T](items: Sequence[Item[T]]) -> Iterator[Part]:
         yield f'That is for #{first.number}. Choose "{EACH}" to see the others.'
 
 
-def _choices[T](session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> dict[str, str]:
+def _choices[T](session: Session, items: Sequence[Item[T]]) -> dict[str, str]:
     first, is_group = items[0], len(items) > 1
     choices = {DONE: "all of it was done; record that, and run nothing"}
     is_runnable = not first.obstacle and not first.awaits_run and not (first.runs_alone and is_group)
     if session.is_operator and is_runnable:
-        choices[RUN] = f"{RUN_MEANS}; {topic.run_help}"
+        choices[RUN] = f"{RUN_MEANS}; run it from the top, for its original time"
     if not is_group and not first.is_surplus:
         choices[PARTLY] = "some of it was done; run nothing, and show how to finish it"
     choices[UNNEEDED] = "it is not needed; record that, and run nothing"
@@ -267,9 +264,7 @@ def _choices[T](session: Session, topic: Topic[T], items: Sequence[Item[T]]) -> 
         choices[DONE] = "yes, and it was done by other means; record that, and run nothing"
         choices[UNNEEDED] = "no, the run at the old time is enough; record that, and run nothing"
     if is_group:
-        choices |= {SOME: "answer for only some of them", EACH: "see them one at a time"}
-    if RUN in choices and len(items) > MAX_PREVIEWED:
-        choices[SOME] += ", such as one to try before you run all"
+        choices |= {SOME: "answer for only some of them, such as one to try first", EACH: "see them one at a time"}
     return choices
 
 
@@ -328,4 +323,5 @@ def _send_if_unchanged[T](session: Session, topic: Topic[T], shown: Sequence[Ite
 def _describe_changes[T](topic: Topic[T], old: Item[T], new: Item[T]) -> Iterator[str]:
     if new.version != old.version:
         yield topic.describe_change(old, new)
-    yield from (f"New: {caution}" for caution in new.all_cautions if caution not in old.all_cautions)
+    known = {old.verdict, *old.all_cautions}
+    yield from (f"New: {each}" for each in (new.verdict, *new.all_cautions) if each not in known)

@@ -19,7 +19,7 @@ from fencepost.client.review import cited_run_ids, describe_parameters
 from fencepost.conditions import health
 from fencepost.errors import Failure
 from fencepost.models.outstanding.decisions import DecisionForm
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.runs import AttemptInFull, ShowForm
 
 OUTPUT_LINES: Final = 8

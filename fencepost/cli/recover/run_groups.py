@@ -9,7 +9,7 @@ from fencepost.client.grouping import group_by
 from fencepost.models.outstanding.decisions import DecisionForm
 
 MIN_GROUP: Final = 4
-"""Fewer runs of a task or schedule are shown one at a time, each with its output. Fewer schedules are not merged."""
+"""The runs of fewer schedules are not merged."""
 MAX_GROUP: Final = 10_000
 
 
@@ -51,8 +51,6 @@ def _schedule_of(run: DecisionForm) -> Work:
 def split_into_questions(runs: Sequence[DecisionForm]) -> list[Sequence[DecisionForm]]:
     """Return the runs of each question about one task or schedule, with the commonest failure first."""
     runs = sorted(runs, key=lambda run: (natural_key(run.name), natural_key(run.at)))
-    if len(runs) < MIN_GROUP:
-        return [[run] for run in runs]
     groups = sorted(group_by(runs, lambda run: run.group), key=len, reverse=True)
     return [batch for group in groups for batch in batched(group, MAX_GROUP, strict=False)]
 

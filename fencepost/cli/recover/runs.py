@@ -98,7 +98,6 @@ class RunTopic:
     headings: tuple[str, ...] = ("RUN", "WORK")
 
     def __init__(self, session: Session, listed: Sequence[DecisionForm], total: int, *, is_fresh: bool) -> None:
-        self.run_help = "run it now" if listed[0].state == "Skipped" else "run it again, from the start"
         self._session = session
         self._listed = listed
         self._total = total
@@ -175,7 +174,7 @@ class RunTopic:
         cautions = [awaited.caution] if awaited else []
         if run.resolution:
             cautions.append(f"It was {run.resolution.summary}. Your answer replaces that resolution.")
-        cautions += _list_cautions(run, in_group=in_group)
+        cautions += _list_cautions(run)
         cautions += describe_cited_runs(self._session, run.reasons or (), is_skipped=run.state == "Skipped")
         if run.definition_changed:
             name = f"{run.namespace}/NAME" if self._spans_schedules else schedule_of(run)  # one sentence for all
@@ -185,6 +184,7 @@ class RunTopic:
             work=run,
             cells=(run.run_id, Verbatim("  ".join(map(shorten, filter(None, texts))))),
             version=(run.mark, run.state, review.version_of(run), run.resolution),
+            verdict=run.assessment.describe(is_offered=run.idempotent is True),
             stands_alone=self._has_left_group(number, run),
             cautions=cautions,
             obstacle=(SCHEDULE_IS_DELETED,) if is_deleted else tuple(_describe_override(run)),
@@ -218,8 +218,6 @@ class RunTopic:
     def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part | Detail]:
         runs = [each.work for each in items]
         yield from self._introduce_one(runs[0]) if len(runs) == 1 else self._introduce_group(items)
-        if all(run.idempotent is True for run in runs):
-            yield "The work is declared idempotent."
         is_permanent = all(map(_raised_permanent_error, runs))
         if is_permanent:
             yield "The task raised PermanentError, so it expects to fail again."
@@ -364,11 +362,10 @@ class RunTopic:
         return too_late
 
 
-def _list_cautions(run: ShowForm, *, in_group: bool) -> list[str]:
-    if run.outstanding and review.is_blocked_by_period(run):
-        return [run.outstanding.full_note]  # it names the holder, and has the other reasons
-    period = review.describe_period(run)
-    return [*filter(None, [period]), *review.describe_doubts(run), *review.describe_rerun(run, in_group=in_group)]
+def _list_cautions(run: ShowForm) -> list[str]:
+    if (work := run.outstanding) and review.is_blocked_by_period(run):  # its rows name the holder
+        return [*work.assessment.rows, *filter(None, [f"{work.guidance} {work.next_step}".strip()])]
+    return [*filter(None, [review.describe_period(run)]), *review.describe_doubts(run), *review.describe_rerun(run)]
 
 
 def _is_disproved(run: ShowForm) -> bool:

@@ -19,7 +19,7 @@ from fencepost.client import api
 from fencepost.client.chain_rules import doubted_dependants
 from fencepost.client.formatting import plural
 from fencepost.client.grouping import group_by
-from fencepost.client.records import may_have_run_despite_skip, schedule_of
+from fencepost.client.records import schedule_of
 from fencepost.client.review import as_sentence, describe_awaited
 from fencepost.errors import Failure, NoResponse
 from fencepost.models.common import ActionForm
@@ -139,7 +139,6 @@ class SkipTopic:
     """The `Topic` of a schedule's occurrences that were skipped for the same reason."""
 
     headings: tuple[str, ...] = ("DUE",)
-    run_help = "run it now, for its original time"
 
     def __init__(self, session: Session, spans: Sequence[Span], upstream: str) -> None:
         self._session = session
@@ -183,16 +182,18 @@ class SkipTopic:
     def _items(self, span: Span, numbers: Sequence[int]) -> Iterator[Item[Span]]:
         preview, obstacle = self._preview(span)
         cautions = [describe_awaited(preview.awaits_run)] if preview.awaits_run else []
-        cautions += map(as_sentence, preview.warnings or ())
+        cautions += map(as_sentence, preview.other_warnings)
         if span.skip.resolution:
             cautions.append(f"It was {span.skip.resolution.summary}. Your answer replaces that resolution.")
-        reasons = list(preview.reasons or ())
-        if obstacle and not _lacks_upstream(preview):  # a backfill that runs nothing has no caution
-            listed = self._fetch_outstanding(span)
-            reasons += [reason for each in listed for reason in each.reasons]
-            cautions += [each.note for each in listed if each.note]
-            obstacle = [*obstacle, *(part for each in listed for part in outstanding_text.arguments(each))]
-        cautions += describe_cited_runs(self._session, reasons, is_skipped=True)
+        doubt = preview.assessment
+        listed = self._fetch_outstanding(span) if obstacle and not _lacks_upstream(preview) else []
+        if not preview.verdict and (known := listed or list(filter(None, [span.skip.outstanding]))):
+            doubt = known[0].assessment  # a backfill that runs nothing has no verdict
+        for each in listed:
+            doubt = doubt.covering(each.assessment)
+            cautions += filter(None, [f"{each.guidance} {each.next_step}".strip()])
+            obstacle = [*obstacle, *outstanding_text.arguments(each)]
+        cautions = [*doubt.rows, *describe_cited_runs(self._session, doubt.reasons, is_skipped=True), *cautions]
         if 0 < len(preview.creates) < span.size:
             cautions.append(f"Only {len(preview.creates)} of the {span.size} can be run: {', '.join(preview.creates)}.")
         for number in numbers:
@@ -202,11 +203,12 @@ class SkipTopic:
                 work=own,
                 cells=[own.times if own.size == 1 else f"{own.times} ({own.size} occurrences)"],
                 version=own.mark,
+                verdict=doubt.describe(),
                 count=own.size,
                 cautions=cautions,
                 obstacle=obstacle,
                 awaits_run=preview.awaits_run or None,
-                doubted=doubted_dependants(reasons),
+                doubted=doubted_dependants(doubt.reasons),
                 is_surplus=bool(span.skip.outstanding and span.skip.outstanding.is_surplus),
             )
 
@@ -251,16 +253,13 @@ class SkipTopic:
 
     def headline(self, items: Sequence[Item[Span]]) -> Part:
         skip, count = items[0].work.skip, sum(each.count for each in items)
-        cause = describe_skip(skip.reason)
-        if any(may_have_run_despite_skip(each.work.skip) for each in items):
-            cause += ", but the work may have run before the restore"
-        return Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {cause}.")
+        return Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {describe_skip(skip.reason)}.")
 
     def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:
         if len(items) == 1:
             yield f"  due {items[0].work.times}"
         if not items[0].obstacle:
-            yield 'Fencepost did not launch this work. Answer "done" only if a person or another run did it.'
+            yield 'Answer "done" only if a person or another run did this work.'
 
     def describe_partly(self, item: Item[Span]) -> str:
         return (

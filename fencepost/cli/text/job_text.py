@@ -92,7 +92,7 @@ def _explain_run(run: ShowForm) -> Iterator[output.Part]:
         yield f"It waits for {run.waits_for}."
     yield from run_details_text.summarize_uncertainty(run)
     if run.caution:
-        yield f"Before you run it again: {run.caution}"
+        yield from (run.assessment.describe(), *(f"- {row}" for row in run.assessment.rows))
     yield from run_details_text.point_to_recover(run)
 
 

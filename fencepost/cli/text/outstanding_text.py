@@ -45,7 +45,7 @@ def listing(rows: Sequence[RunOrRange]) -> Page:
 def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
     """Yield each item with its commands."""
     for each in forms:
-        yield Bad(f"{headline(each)} {each.full_note}".rstrip())
+        yield from describe(each, headline(each))
         if each.params:
             yield Verbatim(f"  parameters: {each.params_text}")
         yield from arguments(each)
@@ -55,6 +55,13 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
         yield ShellCommand(f"  {bulk.command}")
     if any(each.resolve_command and not each.is_surplus for each in forms):
         yield _NOT_NEEDED
+
+
+def describe(form: OutstandingForm, lead: str) -> Iterator[Part]:
+    """Yield an item's verdict after a sentence that names it, and then its evidence and guidance as rows."""
+    yield Bad(f"{lead} {form.verdict_text}".rstrip())
+    steps = f"{form.guidance} {form.next_step}".strip()
+    yield from (f"- {row}" for row in (*form.assessment.rows, steps, form.range_warning) if row)
 
 
 def headline(form: OutstandingForm) -> str:

@@ -65,7 +65,7 @@ def describe_for_pipe(found: MatchesForm, verb: str) -> Iterator[str]:
         if not each.run or not each.action:
             continue
         numbers = numbers_by_run[each.run.run_id]
-        if _is_edited(each) or not numbers:  # after an edit, the caution has a second command for this run
+        if _is_edited(each) or not numbers:  # after an edit, its caution says which definition it runs
             advice = each.action.advise_in_clause(IF_NOT_DONE)
         else:
             advice = f"see {' and '.join(numbers)}; {IF_NOT_DONE}, run `{each.action.command}`"
@@ -85,7 +85,7 @@ def _is_edited(match: MatchForm) -> bool:
         return True
     if not match.action:
         return False
-    return match.action.current or any(each.code == "old_definition" for each in match.action.reasons)
+    return match.action.current or any(each.keys and not each.dependants for each in match.action.reasons)
 
 
 def _describe_groups(groups: Sequence[Group], verb: str) -> Iterator[str]:

@@ -54,7 +54,7 @@ def run(details: ShowForm, job: JobForm | None = None) -> Page:
     if details.outstanding:
         is_period_skip = details.period and details.period.verdict  # which is outstanding even if it is not required
         lead = "It is outstanding." if is_period_skip else "It is required, and outstanding."
-        page += ["", Bad(f"{lead} {details.outstanding.full_note}".rstrip())]
+        page += ["", *outstanding_text.describe(details.outstanding, lead)]
         page += outstanding_text.arguments(details.outstanding)
         page += outstanding_text.commands(details.outstanding)
     if queued := list(preview_queues([details])):

@@ -131,13 +131,7 @@ async def _load_repeat(ctx: PageContext) -> DialogData:
 async def _load_resolution(ctx: PageContext) -> DialogData:
     """Return the data of the dialog that resolves a run. Another run may be the reason to answer "done"."""
     run = (await ctx.fetch(api.run(ctx.params["run_id"]))).value
-    reasons = [each for each in (run and run.reasons) or () if each.is_about_other_runs]
-    return {
-        **_NO_OTHER_RUNS,
-        "run": run,
-        "cautions": [each.text for each in reasons if each.text],
-        "parameters": await cited_parameters(reasons, ctx.fetch),
-    }
+    return {**_NO_OTHER_RUNS, "run": run, "parameters": await cited_parameters((run and run.reasons) or (), ctx.fetch)}
 
 
 async def _load_other_runs(ctx: PageContext, work: ShowForm | BackfillForm) -> DialogData:

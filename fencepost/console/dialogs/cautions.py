@@ -10,7 +10,7 @@ from fencepost.client.records import is_manual
 from fencepost.console.account import Fetched
 from fencepost.console.context import PageContext
 from fencepost.models.calls import Read
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.runs import RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 

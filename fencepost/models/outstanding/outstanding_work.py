@@ -10,8 +10,7 @@ from fencepost.models.common import ActionForm
 from fencepost.models.outstanding.resolutions import RESOLVABLE
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.params import ParamValue, param_assignments
-from fencepost.models.rerun.reason_text import describe_reasons
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, Assessment, ReasonForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
@@ -35,15 +34,17 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         until: the last occurrence of a range; null if there is only one.
         state: of the run; `Skipped` for a range.
         reason: reason code for the state.
-        may_have_run: this work, or other work that its command runs, may be partly or fully done, because it was cut
-            off or another run may have done it.
+        verdict: `never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.
+        may_have_run: this work, or other work that its command runs, was cut off, or another run may have done it. It is
+            false after an ordinary failure, which only `verdict` and the caution show.
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
         resolve_command: records that it was done or, with the reason `repeats_period`, that it is not needed; null
             while it cannot be resolved, or its upstream is running.
         action: the command that runs it, with its caution and mark; absent if it cannot run now, needs an override or a
             choice between two definitions, or another item of the list has the same command.
-        reasons: for caution, as codes and facts, also if there is no `action`. `may_have_run` derives from them.
-        guidance: `note` without the reasons.
+        reasons: the evidence for the verdict, as rows, also if there is no `action`.
+        guidance: the part of `note` that says why it cannot run, or what running it does.
+        next_step: the part of `note` that names commands.
         params: of a manual run, in lists; absent if the caller may not read its evidence.
         arguments: if another run holds its period of `once`; absent if the caller may not read them.
         holder_arguments: those of that run; absent also if it was pruned.
@@ -68,17 +69,27 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     params: dict[str, ParamValue] | UnsetType = UNSET
     arguments: str | UnsetType = UNSET
     holder_arguments: str | UnsetType = UNSET
+    verdict: str = MAY_HAVE_RUN
+    next_step: str = ""
 
-    def with_note(self, caution: str | None) -> Self:
-        """Return it with `note` made from `guidance` and the words for its reasons."""
-        # The caution comes right before any command. Without an action, those are in the guidance.
-        parts = (self.guidance, caution) if self.action else (caution, self.guidance)
-        return replace(self, note=" ".join(filter(None, parts)))
+    def with_note(self) -> Self:
+        """Return it with `note` made from its other fields."""
+        # The caution comes right before any command. Without an action, those are in the next step.
+        caution, steps = self.assessment.caution, (self.guidance, self.next_step)
+        return replace(self, note=" ".join(filter(None, (*steps, caution) if self.action else (caution, *steps))))
 
     def without_command(self, guidance: str) -> Self:
         """Return it with other guidance in place of the command that runs it."""
-        form = replace(self, action=UNSET, guidance=guidance)
-        return form.with_note(describe_reasons(self.reasons))
+        return replace(self, action=UNSET, guidance=guidance, next_step="").with_note()
+
+    @property
+    def assessment(self) -> Assessment:
+        return Assessment(self.verdict, self.reasons)
+
+    @property
+    def verdict_text(self) -> str:
+        """The verdict as a sentence; empty while the work is under way again."""
+        return "" if self.state in {"Pending", "Active"} else self.assessment.describe(is_offered=bool(self.action))
 
     @property
     def is_surplus(self) -> bool:
@@ -91,12 +102,15 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         return self.action.command if self.action else None
 
     @property
-    def full_note(self) -> str:
-        """What to print before the commands."""
-        # The printed command resolves the whole range, so one effect must not pass for all.
+    def range_warning(self) -> str:
+        """A resolution covers the whole range, so one effect must not pass for all. Empty if that cannot happen."""
         may_be_mixed = self.until is not None and self.may_have_run and self.resolve_command is not None
-        scope = _CHECK_EACH.format(self.count) if may_be_mixed else ""
-        return " ".join(filter(None, (self.note, scope)))
+        return _CHECK_EACH.format(self.count) if may_be_mixed else ""
+
+    @property
+    def full_note(self) -> str:
+        """What running text has before the commands."""
+        return " ".join(filter(None, (self.note, self.range_warning)))
 
     @property
     def params_text(self) -> str:

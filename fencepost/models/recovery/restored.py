@@ -8,7 +8,7 @@ from fencepost.models.bulk import MAX_BATCH, NOT_SELECTED, BatchResult, RefusalF
 from fencepost.models.calls import Mutation
 from fencepost.models.common import AuditText, BulkAction
 from fencepost.models.recovery.attestations import AttestedBody
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 
 LIST_COMMAND: Final = BulkAction(verb="rerun", filters=("--restored",)).preview_command
 NEEDS_DECISION: Final = RefusalForm(
@@ -32,7 +32,7 @@ class RestoredForm(Struct, frozen=True, kw_only=True):
         undecided: how many others are attested. A person must resolve or rerun each.
         caution: what a person must read before `command`. It includes the backup's age.
         command: the rerun, with its mark; null if it would select nothing.
-        reasons: `caution` as codes and facts.
+        reasons: `caution` as rows.
     """
 
     unattested: int

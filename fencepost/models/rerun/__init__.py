@@ -1,1 +1,1 @@
-"""The cautions and marks of commands that run past work."""
+"""The verdicts and marks of commands that run past work."""

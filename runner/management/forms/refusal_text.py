@@ -308,15 +308,15 @@ _NOTES: Final = {
     "runs_after": "it runs after {}, which would be pruned",
 }
 _OUTDATING_CHANGES: Final = {
-    "attempt": "this work has had another attempt, or one was requested, since it was printed",
-    "resolution": "this work of {} has been resolved, or its resolution changed, since it was printed",
-    "edit": "{} has been created, edited or revived since it was printed",
-    "removal": "{} has been removed since it was printed",
-    "same_period": "since it was printed, {} has had a run for the same period at its old or new time",
-    "manual_run": "a manual run of {} has been triggered, attempted or resolved since it was printed",
-    "occurrence": "a scheduled run of {} has succeeded since it was printed, and may have done this work",
-    "pruned": "history of {} has been deleted since it was printed, and may have included this work",
-    "restore": "the cluster has been restored from a backup since it was printed",
+    "attempt": "this work has had another attempt, or one was requested",
+    "resolution": "this work of {} has been resolved, or its resolution changed",
+    "edit": "{} has been created, edited or revived",
+    "removal": "{} has been removed",
+    "same_period": "{} has had a run for the same period at its old or new time",
+    "manual_run": "a manual run of {} has been triggered, attempted or resolved",
+    "occurrence": "a scheduled run of {} has succeeded, and may have done this work",
+    "pruned": "history of {} has been deleted, and may have included this work",
+    "restore": "the cluster has been restored from a backup",
     "unknown_mark": "its mark is not from this cluster's history",
 }
 _SEE_CURRENT_ADVICE: Final = "for the current advice, see {}"
@@ -324,8 +324,8 @@ _SEE_CURRENT_ADVICE: Final = "for the current advice, see {}"
 
 def explain_outdated(detail: Mapping[str, Any]) -> Advice:
     """Say what has outdated a mark, and where the current advice is. Never suggest the command without its mark."""
-    change = _OUTDATING_CHANGES.get(detail.get("change", ""), "its work has changed since it was printed")
-    summary = f"the command is out of date: {change.format(detail.get('changed_schedule', 'a schedule'))}"
+    change = _OUTDATING_CHANGES.get(detail.get("change", ""), "its work has changed")
+    summary = f"the advice is out of date: {change.format(detail.get('changed_schedule', 'a schedule'))}"
     if "from" in detail:
         return Advice(
             summary,

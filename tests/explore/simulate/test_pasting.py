@@ -31,13 +31,15 @@ CAUTIONED = {
     "gave_up": (("failed",), {"script": [[1, "returns", "always checks"]], "timeout_s": 12, "idempotent": False}),
     "edited_to_false": (("failed", Action(0, "declare", (False,))), LOST_REPLY | {"idempotent": True}),
     "idempotent_made_up": (("failed", "trigger", PAGED), DECLINED | {"idempotent": True}),
-    "trigger_beside_the_run": (("running", "trigger", REPORT), {"script": [[1]]}),
     "retimed": (("due later today", OUTAGE, "retime later"), SKIPS),
     "restored": (("due later today", "trigger", "restore", OUTAGE, REPORT), SKIPS),
     "declined_twice": (("failed", "trigger", PAGED), DECLINED | {"scripted": 2}),
 }
 """Without its caution, a command would pay the period again."""
-NO_COMMAND = {"made_up": (("due later today", OUTAGE, "trigger", PAGED), SKIPS)}
+NO_COMMAND = {
+    "made_up": (("due later today", OUTAGE, "trigger", PAGED), SKIPS),
+    "trigger_beside_the_run": (("running", "trigger", REPORT), {"script": [[1]]}),
+}
 """A rerun or backfill would be refused."""
 
 
@@ -69,6 +71,11 @@ def test_advice_that_could_pay_again_has_a_caution(name):
     assert run(name).oracle.counts["pastes: commands with a caution"]
 
 
+def test_a_trigger_that_was_skipped_beside_the_days_run_has_no_command():
+    counts = run("trigger_beside_the_run").oracle.counts
+    assert (counts["pastes: commands with a caution"], counts["pastes: rerun"]) == (0, 0)
+
+
 def test_a_day_that_a_manual_run_made_up_for_has_no_command():
     counts = run("made_up").oracle.counts
     assert (counts["pastes: triggers that make up for a period"], counts["pastes: backfill"]) == (1, 0)
@@ -88,7 +95,7 @@ def test_a_backfilled_instalment_is_not_an_extra_one(step, required):
 def test_after_an_edit_to_false_the_caution_names_the_possible_effect():
     # The plan's edit also changes an argument. The caution for that stops the paster, but says nothing of a repeat.
     pages = [line for line in run("edited_to_false").transcript if f"outstanding/{SCHEDULE}" in line]
-    assert "it may have had effects" in pages[0]
+    assert "may have run, wholly or in part" in pages[0]
 
 
 def test_a_caution_counts_only_before_its_own_command():
@@ -97,5 +104,10 @@ def test_a_caution_counts_only_before_its_own_command():
     It was skipped.
       fencepost backfill a/2
     It may have run. To run it: `fencepost rerun a/3`. To run the other: `fencepost rerun a/4`, which may fail.
-    See `fencepost rerun --current`."""
-    assert [(line[-1], warns) for line, warns in offers(text)] == [("1", True), ("2", False), ("3", True), ("4", False)]
+    See `fencepost rerun --current`.
+It may have run.
+- Attempt 1 failed.
+  fencepost rerun a/5
+It may have run, but a repeat is safe.
+  fencepost rerun a/6"""
+    assert [(int(line[-1]), warns) for line, warns in offers(text)] == [(n, n % 2 == 1) for n in range(1, 7)]

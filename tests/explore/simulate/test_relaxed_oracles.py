@@ -8,6 +8,7 @@ from msgspec import structs
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.facts import Fact
+from fencepost.models.rerun.verdicts import Assessment
 from fencepost.runner.calendar import timing
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.rerun import recheck
@@ -15,7 +16,6 @@ from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.deployment.checks import shifted_times
@@ -61,7 +61,7 @@ def leave_no_skip_outstanding(patch):
 
 
 def omit_every_caution(patch):
-    patch.setattr(CautionReasons, "of", lambda _: CautionReasons())
+    patch.setattr(Assessment, "adding", lambda self, *_: self)
 
 
 def bring_jobs_forward_at_a_restore(patch):

@@ -129,7 +129,7 @@ def test_recover_shows_what_the_holder_ran_and_does_not_offer_to_run_the_skip():
     screen = Person(site.voter, *DONE).screen
     assert f"is held by manual run {test}" in screen
     assert re.search(r"its arguments: .*false.*\n +the holder's: .*true", screen)
-    assert "Was it done? [d,p,u,l,q]" in screen
+    assert "Was it done? [d,p,u,l,q,?]" in screen
     assert asyncio.run(site.items()) == []
 
 
@@ -140,7 +140,7 @@ def test_recover_does_not_offer_to_run_a_missed_occurrence_whose_period_is_held(
     screen = Person(site.voter, *DONE).screen
     assert test in screen
     assert re.search(r"the holder's: .*true", screen)
-    assert "Was it done? [d,p,u,l,q]" in screen
+    assert "Was it done? [d,p,u,l,q,?]" in screen
 
 
 def test_recover_runs_a_day_that_an_edit_left_out():

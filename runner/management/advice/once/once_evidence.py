@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.local_dates import Dates
-from fencepost.runner.management.advice.rerun.caution import Evidence, OtherRun
+from fencepost.runner.management.advice.rerun.verdict import Evidence, OtherRun
 
 
 def once_decides(db: sqlite3.Connection, schedule: Schedule) -> bool:
@@ -39,7 +39,9 @@ def narrow(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, dates
     ]
     evidence = replace(evidence, other_runs=other_runs)
     records = period_records.within(db, schedule.spec.namespace, schedule.spec.once.id, dates)
-    if not is_decisive or any(each.role != "skipped" and each.run_id != run_id for each in records):
+    if any(each.role != "skipped" and each.run_id != run_id for each in records):
+        return replace(evidence, may_have_launched=True)
+    if not is_decisive:
         return evidence
     # A restore remains a doubt, because it can lose a holder.
     return replace(evidence, retimed_ms=None, is_pruned=False, may_stand_in=False)

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.runner.checkpoint.apply.once import holders
 from fencepost.runner.checkpoint.apply.once.backfills import Period, period_of_run, period_of_time
 from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
@@ -100,10 +100,12 @@ def target_of(commit: Commit, record: Run | SkipRange) -> Target | None:
 
 
 def reason_of(commit: Commit, record: Run | SkipRange, blocked: Blocked) -> ReasonForm:
-    """Return the caution that precedes a forced run. It names keys and no values, because it reaches pages."""
+    """Return the evidence that precedes a forced run. It names keys and no values, because it reaches pages."""
     holder = blocked.judgement.holder
     if holder is None:
-        return ReasonForm("period_possibly_held")
+        return ReasonForm(
+            "period_held", "Its period may have run in lost or pruned history, or under another scheduler."
+        )
     other = holder_run(commit, holder)
     own, theirs = target_of(commit, record), None if other is None else target_of(commit, other)
     keys = () if own is None or theirs is None else tuple(edited_keys(theirs, own))
@@ -112,7 +114,8 @@ def reason_of(commit: Commit, record: Run | SkipRange, blocked: Blocked) -> Reas
     created_under = None if stamp is None else stamp.created_under
     if other is not None and created_under != blocked.period.stamp.once:
         described += ", but predates this `once`"  # which may be the only reason that it does not match
-    return ReasonForm("period_held", holder=described, keys=keys)
+    differences = f", and differs in {', '.join(keys)}" if keys else ""
+    return ReasonForm("period_held", f"Its period is held by {described}{differences}.", keys=keys)
 
 
 def advise_force(commit: Commit, schedule: Schedule, record: Run | SkipRange) -> str:

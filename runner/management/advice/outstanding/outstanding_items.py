@@ -1,7 +1,7 @@
 """Describes outstanding work, with the commands that run or resolve it.
 
 A command is offered only if the check that it would meet accepts it. No action has an override flag: work that needs one
-gets a note instead, because only a person can check its effects. `advice.rerun.caution` decides what precedes a command.
+gets a note instead, because only a person can check its effects. `advice.rerun.verdict` decides what precedes a command.
 """
 
 import sqlite3
@@ -19,7 +19,7 @@ from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED, O
 from fencepost.models.outstanding.resolutions import Outcome
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.periods import period_label
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import NEVER_LAUNCHED, Assessment, ReasonForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import plain_reason
 from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
@@ -57,65 +57,68 @@ from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.outstanding.skip_times import first_backfilled_ms, nth_occurrence_ms
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
-from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.advice.rerun.known_repeats import (
+    Repeat,
     find_repeat_of_run,
     find_repeats_of_occurrences,
 )
 from fencepost.runner.management.advice.rerun.repeat_evidence import (
+    assess_occurrences,
+    assess_run,
     backfill_action,
-    caution_reasons_besides_attempts,
-    caution_reasons_of_occurrences,
-    caution_reasons_of_run,
 )
-from fencepost.runner.management.advice.rerun.rerun_advice import EDITED, rerun_action
+from fencepost.runner.management.advice.rerun.rerun_advice import rerun_action
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.management.forms.due_times import due_ms
 from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
 from fencepost.runner.shifted_runs import shifted_to
-from fencepost.worker.protocol import BACKGROUND, TaskTarget
+from fencepost.worker.protocol import TaskTarget
 
 MAX_ITEMS: Final = 20
 MAX_GROUPS: Final = 100
 FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
-_SURPLUS: Final = (
-    "Check whether that period's work was done. If it was not, or if this was meant as a further run,"
-    " backfill it with --force; otherwise resolve it as not needed."
-)
-_OVERRIDES: Final = "If it was not done, `fencepost docs jobs/run-work-again#overrides` explains how to run it."
+_SURPLUS: Final = "If its period needs no further run, resolve it as not needed."
+_NEEDS_OVERRIDE: Final = "Only an override runs it."
+_OVERRIDES: Final = "If it was not done, see `fencepost docs jobs/run-work-again#overrides`."
+_EDITED: Final = "The schedule has been edited since."
+_CURRENT: Final = "--current runs the new definition in place of the old one."
 _UPSTREAM_SETTLED: Final = "Its upstream's work was done by another run or resolved as done, which did not start it."
 _WITHDRAWN: Final = "Its rerun was withdrawn before it started."
-_ASK_OWNER: Final = (
-    "Only the owner knows whether it is still running: run `fencepost show {}` when the owner is reachable."
-)
-_CHANGED: Final = "It changed while this list was read; see `fencepost show {}`."
+_ASK_OWNER: Final = "Only the owner knows whether it is still running."
+_CHANGED: Final = "It changed while this list was read."
 _EXCLUDED: Final = "The schedule now excludes it, so no backfill runs it. Resolve it, or remove the exclusion."
 _BEYOND_LIMIT: Final = "It is beyond the schedule's max_runs. Resolve it as not needed, or raise that limit."
 _UNKNOWN_TIMES: Final = (
     "A wrong clock skipped this period, and the schedule's times have changed since, so the count is an estimate."
-    " Run the work that was due in this period under the old schedule, for example with `fencepost trigger`,"
-    " and then resolve the range."
+    " Trigger the work that was due in this period under the old schedule, and then resolve the range."
 )
+_AFTER_BACKUP: Final = ReasonForm("restored", "It may have run after the backup from which the cluster was restored.")
 _REFUSED_RERUNS: Final = {
-    HAS_SUCCEEDED: "reported_success",
-    STILL_ALIVE: "last_seen_running",
-    Launch.POSSIBLE.value: "after_backup",
+    HAS_SUCCEEDED: ReasonForm("attempt", "Its worker reported that the work may be complete."),
+    STILL_ALIVE: ReasonForm("attempt", "Its work was last seen running."),
+    Launch.POSSIBLE.value: _AFTER_BACKUP,
 }
-"""The reason for caution of each refusal of a rerun that an override lifts."""
+"""The evidence behind each refusal of a rerun that an override lifts."""
+_UNCONFIRMED: Final = ReasonForm("attempt", "Nobody has confirmed that it has stopped.")
+_NO_EVIDENCE: Final = Assessment(NEVER_LAUNCHED)
 
 
 class _Advice(NamedTuple):
-    """Whether and how an occurrence can be run. The reasons for caution are not part of `note`.
+    """Whether and how an occurrence can be run.
 
     Attributes:
-        needs_choice: there is no action, but the note has the commands from which a person chooses.
+        note: for any interface, so it has no command.
+        doubt: for a range, only what the verdict on its occurrences lacks.
+        next_step: sentences with commands, which a person must choose between or check first.
+        needs_choice: there is no action, but `next_step` has one command for each definition.
     """
 
     note: str = ""
     action: ActionForm | None = None
-    doubt: CautionReasons = CautionReasons()
+    doubt: Assessment = _NO_EVIDENCE
+    next_step: str = ""
     needs_choice: bool = False
 
 
@@ -173,7 +176,7 @@ def describe_if_outstanding(
     form = describe(db, record, is_running, version, upstreams)
     if isinstance(record, Run) and _has_changed(db, record):
         # The mark is the present one, and would vouch for a change that the advice has not examined.
-        return form.without_command(_CHANGED.format(record.run_id))
+        return form.without_command(_CHANGED)
     return form
 
 
@@ -203,13 +206,15 @@ def describe_cached(
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = replace(
         _without_advice(schedule, record),
+        verdict=advice.doubt.verdict,
         may_have_run=advice.doubt.may_have_run,
         reasons=advice.doubt.reasons,
         guidance=_sentences(_note_time(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
+        next_step=advice.next_step,
         action=action or UNSET,
     )
     command = resolve_command(db, record, "not_needed" if form.is_surplus else "done")
-    return replace(form, resolve_command=command).with_note(advice.doubt.caution)
+    return replace(form, resolve_command=command).with_note()
 
 
 def _note_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
@@ -266,14 +271,14 @@ def _advise(
     db = commit.cache.db
     if isinstance(record, SkipRange):
         # The whole range's doubt matters without a command too, for the person who resolves it or does it by hand.
-        doubt = caution_reasons_of_occurrences(db, schedule, record.first_ms, record.last_ms)
+        doubt = assess_occurrences(db, schedule, record.first_ms, record.last_ms)
         advice = _advise_backfill(commit, schedule, record, is_running, upstreams, doubt)
-        return advice._replace(doubt=_combine(advice.doubt, doubt)) if doubt.may_have_run else advice
+        return advice._replace(doubt=advice.doubt.covering(doubt))
     if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
-        doubt = _combine(_caution_reasons_for("unconfirmed"), caution_reasons_besides_attempts(db, record))
-        return _Advice("Attest it first: `fencepost unknown` prints the command.", None, doubt)
+        return _Advice(doubt=assess_run(commit, record).adding(_UNCONFIRMED), next_step="Run `fencepost recover`.")
     if record.state not in TERMINAL:
-        return _Advice(f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished.")
+        note = f"Its {'redelivery' if record.is_delivery else 'rerun'} or backfill has not finished."
+        return _Advice(note, None, Assessment())
     if (advice_on_hold := _advise_on_hold(commit, schedule, record, is_running)) is not None:
         return advice_on_hold
     if record.is_delivery:
@@ -293,50 +298,65 @@ def _advise_on_hold(
     if blocked.is_match and holder is not None and holder.resolution is None and holder.state is not RunState.SUCCEEDED:
         note = f"Run {holder.run_id} holds its period and does the same work, so the success of that run settles it."
         if holder.state not in TERMINAL or is_outstanding(holder):
-            return _Advice(f"{note} See `fencepost show {holder.run_id}`.")
+            return _Advice(note, None, Assessment(), f"See `fencepost show {holder.run_id}`.")
         advice = _advise_redelivery(commit, holder) if holder.is_delivery else _advise_rerun(commit, holder, is_running)
         if advice.action or advice.needs_choice:  # otherwise only force is left, as after its schedule's deletion
-            return advice._replace(note=_sentences(note, advice.note))
-    doubt = CautionReasons.of([period_holders.reason_of(commit, record, blocked)])
+            return advice._replace(note=_sentences(note, advice.note), doubt=advice.doubt.covering(Assessment()))
+    doubt = _NO_EVIDENCE.adding(period_holders.reason_of(commit, record, blocked))
     if isinstance(record, Run):
-        doubt = _combine(doubt, caution_reasons_of_run(commit.cache.db, record))
-    return _Advice(period_holders.advise_force(commit, schedule, record), None, doubt)
+        doubt = doubt.covering(assess_run(commit, record))
+    return _Advice(_NEEDS_OVERRIDE, None, doubt, period_holders.advise_force(commit, schedule, record))
 
 
 def _advise_rerun(commit: Commit, run: Run, is_running: IsStillRunning) -> _Advice:
-    db = commit.cache.db
-    attempts = queries.attempts(db, run.run_id)
+    attempts = commit.cache.attempts(run.run_id)
     rerun = Rerun(UNSENT, run.run_id, succeeded=False, despite=None)
     is_listed = is_running(commit.head, run.run_id, attempts)
     if is_listed:  # the owner would attach this evidence to the real request
         rerun = replace(rerun, sign_of_life="a worker lists it as running")
     refusal = check_rerun(commit, rerun)
     if refusal is not None and refusal.reason in _REFUSED_RERUNS:
-        reasons = [ReasonForm(_REFUSED_RERUNS[refusal.reason])]
-        if attempts and attempts[-1].failure_kind == BACKGROUND:
-            reasons.append(ReasonForm("processes_killed"))
-        doubt = _combine(CautionReasons.of(reasons), caution_reasons_besides_attempts(db, run))
-        return _Advice(_sentences(_OVERRIDES, EDITED if has_earlier_definition(commit, run) else None), None, doubt)
+        advice = _needing_override(assess_run(commit, run).adding(_REFUSED_RERUNS[refusal.reason]))
+        return _with_current(advice) if has_earlier_definition(commit, run) else advice
     if refusal is not None or is_listed is None:
         # Only a deletion remains as a refusal of an outstanding run. Workers poll only the owner, which may refuse too.
-        obstacle = _ASK_OWNER.format(run.run_id) if refusal is None else SCHEDULE_IS_DELETED
-        return _Advice(obstacle, None, caution_reasons_of_run(db, run))
+        ask_owner = _ASK_OWNER, f"Run `fencepost show {run.run_id}` when it is reachable."
+        note, next_step = ask_owner if refusal is None else (SCHEDULE_IS_DELETED, "")
+        return _Advice(note, None, assess_run(commit, run), next_step)
     if (repeat := find_repeat_of_run(commit, run)) is not None:
-        return _Advice(repeat.note, None, caution_reasons_of_run(db, run))
+        return _advise_on_repeat(repeat, assess_run(commit, run))
     action, doubt, choice = rerun_action(commit, run)
     if choice is not None:
-        return _Advice(choice, None, doubt, needs_choice=True)
-    return _Advice(EDITED if action.current else "", action, doubt)
+        return _Advice("", None, doubt, choice, needs_choice=True)
+    return _with_current(_Advice("", action, doubt)) if action.current else _Advice("", action, doubt)
+
+
+def _needing_override(doubt: Assessment) -> _Advice:
+    return _Advice(_NEEDS_OVERRIDE, None, doubt, _OVERRIDES)
+
+
+def _with_current(advice: _Advice) -> _Advice:
+    return advice._replace(note=_sentences(advice.note, _EDITED), next_step=_sentences(advice.next_step, _CURRENT))
+
+
+def _advise_on_repeat(repeat: Repeat, doubt: Assessment) -> _Advice:
+    doubt = repeat.judge(doubt)
+    if repeat.other is None:
+        return _Advice("Do the rest by hand, and then resolve it.", None, doubt)
+    if not repeat.is_of_dependant:
+        return _needing_override(doubt)
+    note = "If the dependant's manual run has done its work, resolve the dependant first."
+    return _Advice(note, None, doubt, f"To do that: `{format_resolve(repeat.selector)}`.")
 
 
 def _advise_redelivery(commit: Commit, run: Run) -> _Advice:
     db = commit.cache.db
-    doubt = caution_reasons_of_run(db, run)
+    doubt = assess_run(commit, run)
     endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
     if endpoint is None or endpoint.off:
         obstacle = f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}."
         return _Advice(obstacle, None, doubt)
-    action = ActionForm(verb="redeliver", run_id=run.run_id).with_reasons(doubt.reasons)
+    action = ActionForm(verb="redeliver", run_id=run.run_id).assessed(doubt)
     return _Advice("", offer(commit, action), doubt)
 
 
@@ -346,7 +366,7 @@ def _advise_backfill(
     skip: SkipRange,
     is_running: IsStillRunning,
     upstreams: UpstreamAdvice,
-    own: CautionReasons,
+    own: Assessment,
 ) -> _Advice:
     if skip.reason == UNKNOWN_TIMES:
         return _Advice(_UNKNOWN_TIMES)
@@ -390,17 +410,20 @@ def _advise_override(
     db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, reason: str | None, version: int
 ) -> _Advice:
     """Return the advice for a range that only a forced backfill runs."""
-    doubt = _caution_reasons_for("after_backup" if reason == RESTORED else "possibly_launched")
+    unrecorded = ReasonForm("unrecorded", "The records cannot rule out a run for its time.")
+    doubt = _NO_EVIDENCE.adding(_AFTER_BACKUP if reason == RESTORED else unrecorded)
     if skip.reason == UPSTREAM_SETTLED:  # for example, a change of zone makes it look like a repeat
         force = period_holders.advise_force(Commit.read_only(db, 0, version), schedule, skip)
-        return _Advice(_sentences(_UPSTREAM_SETTLED, force), None, doubt)
+        return _Advice(_sentences(_UPSTREAM_SETTLED, _NEEDS_OVERRIDE), None, doubt, force)
     is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
     # Whoever forces an outstanding upstream wants its dependants too, so they must not be closed as not needed first.
     blocker = _find_blocker(db, schedule, skip) if is_covered else None
     awaits_decision = blocker is not None and is_outstanding(blocker[1])
     if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
-        return _Advice(_SURPLUS, None, _caution_reasons_for("repeats_period"))
-    return _Advice(_OVERRIDES, None, doubt)
+        text = "The new time would have repeated its period, whose run at the old time has another idempotency key."
+        doubt = _NO_EVIDENCE.adding(ReasonForm("repeats_period", text))
+        return _Advice(_SURPLUS, None, doubt, "Otherwise, backfill it with --force.")
+    return _needing_override(doubt)
 
 
 def _backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> _Advice:
@@ -415,7 +438,7 @@ def _backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> _Advice:
         return _Advice(_BEYOND_LIMIT)
     # The backfill of a longer range passes over such an occurrence.
     if skip.count == 1 and (repeat := find_repeats_of_occurrences(commit, schedule, [first_ms]).get(first_ms)):
-        return _Advice(repeat.note, None, caution_reasons_of_occurrences(db, schedule, first_ms, first_ms))
+        return _advise_on_repeat(repeat, assess_occurrences(db, schedule, first_ms, first_ms))
     root = coverage.root_of(db, schedule)  # a dependant has the times of its chain's calendar
     if skip.count > 2 and not is_reproducible(root, skip):  # noqa: PLR2004 - a range stores its two ends
         note = "Only the first and last of these times are known, so the backfill runs only those."
@@ -423,7 +446,7 @@ def _backfill(commit: Commit, schedule: Schedule, skip: SkipRange) -> _Advice:
         note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
         last_ms = min(last_ms, nth_occurrence_ms(root, first_ms, FIRST_BACKFILLED))
     action = offer(commit, backfill_action(db, schedule, first_ms, last_ms))
-    return _Advice(note, action, CautionReasons(action.reasons))
+    return _Advice(note, action, Assessment(action.verdict, action.reasons))
 
 
 def _advise_upstream(
@@ -432,12 +455,12 @@ def _advise_upstream(
     skip: SkipRange,
     is_running: IsStillRunning,
     upstreams: UpstreamAdvice,
-    own: CautionReasons,
+    own: Assessment,
 ) -> _Advice:
     """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant.
 
     Args:
-        own: the reasons for caution about the dependant's range.
+        own: the verdict on the dependant's range.
     """
     db = commit.cache.db
     found = _find_blocker(db, schedule, skip)
@@ -450,37 +473,22 @@ def _advise_upstream(
     name, advice = upstream.spec.qualified_name, upstreams[key]
     if isinstance(record, Run) and record.state not in TERMINAL:
         return _Advice(f"It waits for run {record.run_id} of {name}.")
+    note, why = f"It waits for {name} to succeed for this time.", f"See `fencepost why {name}`."
     if not _is_started_by(db, schedule, upstream, skip.first_ms):
-        return _Advice(
-            f"It waits for {name} to succeed for this time; see `fencepost why {name}`. It then needs a backfill,"
-            " because its chain is paused or has changed."
-        )
-    doubt = CautionReasons.of(replace(each, upstream=name) for each in advice.doubt.reasons)
+        return _Advice(f"{note} It then needs a backfill, because its chain is paused or has changed.", next_step=why)
+    doubt = _NO_EVIDENCE.adding(*_of_upstream(name, advice.doubt.reasons))
     if advice.needs_choice:
-        return _Advice(f"It waits for {name} to succeed for this time. {name}: {advice.note}", None, doubt)
+        return _Advice(note, None, doubt, f"{name}: {advice.next_step}")
     if (action := advice.action) is None:
-        return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
-    of_command = CautionReasons.of(replace(each, upstream=name) for each in action.reasons)
-    action = action.with_reasons(_combine(of_command, own).reasons)
-    note = f"It waits for {name} to succeed for this time, so the command runs that."
-    return _Advice(_sentences(note, advice.note), action, _combine(doubt, own))
+        return _Advice(note, next_step=why)
+    # An upstream's evidence already includes most of its dependant's.
+    action = action.assessed(Assessment(action.verdict, _of_upstream(name, action.reasons)).covering(own))
+    next_step = _sentences(f"The command runs {name}.", advice.next_step)
+    return _Advice(_sentences(note, advice.note), action, doubt, next_step)
 
 
-def _caution_reasons_for(code: str) -> CautionReasons:
-    return CautionReasons.of([ReasonForm(code)])
-
-
-def _combine(first: CautionReasons, second: CautionReasons) -> CautionReasons:
-    """Add the reasons of `second` that `first` lacks. An upstream's already include most of its dependant's."""
-    known = set(map(_facts_of, first.reasons))
-    added = [each for each in second.reasons if _facts_of(each) not in known]
-    if ReasonForm("after_backup") in known:  # which says the same
-        added = [each for each in added if each.code != "restored"]
-    return CautionReasons.of([*first.reasons, *added]) if added else first
-
-
-def _facts_of(reason: ReasonForm) -> ReasonForm:
-    return replace(reason, text=None, upstream=None, dependants=())
+def _of_upstream(name: str, reasons: Iterable[ReasonForm]) -> tuple[ReasonForm, ...]:
+    return tuple(replace(each, upstream=name, text=each.text and f"{name}: {each.text}") for each in reasons)
 
 
 def _is_started_by(db: sqlite3.Connection, dependant: Schedule, upstream: Schedule, at_ms: int) -> bool:

@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_outstandin
 from fencepost.runner.checkpoint.tables.runs.selection import Selection
 from fencepost.runner.management.advice.rerun.repeat_evidence import down_chain
 
-_ELSEWHERE: Final = "Another item of this list has the command."
+_ELSEWHERE: Final = "Another item of this list runs it."
 
 
 class OutstandingPage:

@@ -12,16 +12,21 @@ from fencepost.models.bulk import MatchesForm, MatchForm
 from fencepost.models.common import BulkAction
 from fencepost.models.recovery.restored import NEEDS_DECISION, RestoredDetails, RestoredForm, UndecidedRun
 from fencepost.models.rerun.marks import Mark
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import Assessment, ReasonForm
+from fencepost.models.wording import format_duration
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.recovery import attestable, restored
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.workers.fleet import Fleet
 
 MAX_UNDECIDED: Final = 100
+_RISKS: Final = (
+    "This work may have run or been cancelled since, and a provider may have forgotten its idempotency keys.",
+    "If a run submitted jobs after the backup, its rerun repeats them, even under the same IDs and with idempotent=False.",
+    "Resolve the runs that were cancelled, and check that a repeat of the others is still wanted and harmless.",
+)
 
 
 class RestoredSearch:
@@ -84,14 +89,14 @@ class RestoredSearch:
 
     def summary(self, db: sqlite3.Connection, now_ms: int) -> RestoredForm:
         backup_at = restored.backup_time(db, min(self._generations, default=None))
-        doubt = CautionReasons.of(_reasons(backup_at, now_ms))
+        reasons = tuple(_reasons(backup_at, now_ms))
         rerun = BulkAction(verb="rerun", filters=("--restored",)).offered(self.mark)
         return RestoredForm(
             unattested=self._unattested,
             rerunnable=self._rerunnable,
             undecided=self._undecided,
-            caution=doubt.caution or "",
-            reasons=doubt.reasons,
+            caution=" ".join(Assessment(reasons=reasons).rows),
+            reasons=reasons,
             command=rerun.command if self._rerunnable else None,
         )
 
@@ -131,7 +136,8 @@ def without_undecided(db: sqlite3.Connection, page: MatchesForm) -> MatchesForm:
 
 def _reasons(backup_at: str | None, now_ms: int) -> Iterator[ReasonForm]:
     backup_ms = None if backup_at is None else parse_utc_ms(backup_at)
-    age_s = None if backup_ms is None else max(0, now_ms - backup_ms) // 1_000
-    yield ReasonForm("from_backup", at=backup_at, duration_s=age_s)
-    yield ReasonForm("submitted_jobs")
-    yield ReasonForm("declaration_checked")
+    age = "The backup's age is not recorded; the restore printed its time."
+    if backup_ms is not None:
+        age = f"The backup of {backup_at} is {format_duration(max(0, now_ms - backup_ms) // 1_000)} old."
+    yield ReasonForm("restored", age, at=backup_at)
+    yield from (ReasonForm("restored", text) for text in _RISKS)

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of
 from fencepost.runner.checkpoint.tables.access.events import RETENTION_MS
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME
-from fencepost.runner.management.advice.rerun.caution import Edits
+from fencepost.runner.management.advice.rerun.verdict import Edits
 from fencepost.runner.target_fields import FIELD_ROLES, Role, work_fields
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of

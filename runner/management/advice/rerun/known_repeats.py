@@ -18,6 +18,7 @@ from fencepost.duration import MS_PER
 from fencepost.models.once import PERIOD_OMITTED
 from fencepost.models.outstanding.resolutions import PARTLY_DONE
 from fencepost.models.outstanding.resolve_commands import format_resolve
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, SUCCEEDED, Assessment
 from fencepost.models.schedules import REPEATS_MANUAL_RUN
 from fencepost.runner.calendar.periods import Unit, period_of, unit_of
 from fencepost.runner.checkpoint.apply.rerun.backfill import occurrence_run_id
@@ -32,6 +33,7 @@ from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.advice.rerun.edit_history import edited_keys
 from fencepost.runner.management.advice.rerun.manual_params import default_params, has_default_params, have_other_params
 from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
 from fencepost.runner.management.advice.rerun.repeat_evidence import has_harmful_effects, is_harmful_to_repeat
@@ -50,12 +52,14 @@ class Repeat(NamedTuple):
         other: the run that has done that work or is doing it; None if the work is partly done.
         is_of_dependant: resolving it lets the requested work run.
         is_before_move: `other` is of the namespace that the schedule was moved from.
+        is_edited: `other` executes something else, so it may have done other work.
     """
 
     selector: str
     other: Run | None = None
     is_of_dependant: bool = False
     is_before_move: bool = False
+    is_edited: bool = False
 
     @property
     def code(self) -> str:
@@ -68,14 +72,13 @@ class Repeat(NamedTuple):
         """The value of `repeats` in a run's details."""
         return PARTLY_DONE if self.other is None else "dependant" if self.is_of_dependant else "manual_run"
 
-    @property
-    def note(self) -> str:
-        """What a list of outstanding work says in place of a command. Its caution names the other run."""
-        if self.other is None:
-            return "Do the rest by hand, and then resolve it."
-        if self.is_of_dependant:
-            return f"If the dependant's manual run has done its work, first run `{format_resolve(self.selector)}`."
-        return "If that run did other work, `fencepost docs jobs/run-work-again#overrides` explains how to run this."
+    def judge(self, doubt: Assessment) -> Assessment:
+        """Return the verdict on the requested work. It has succeeded once the run that does the same work has."""
+        is_same_work = not (
+            self.is_of_dependant or self.is_edited or any(each.code == "edited" for each in doubt.reasons)
+        )
+        is_done = is_same_work and self.other is not None and self.other.state in TERMINAL
+        return Assessment(SUCCEEDED if is_done or doubt.verdict == SUCCEEDED else MAY_HAVE_RUN, doubt.reasons)
 
     @property
     def advice(self) -> Advice:
@@ -107,7 +110,7 @@ def find_repeat_of_run(commit: Commit, run: Run) -> Repeat | None:
     if run.is_job or run.is_notification:
         return None
     if is_harmful_to_repeat(commit, run) and (other := _find_making_up_run(db, schedule, run)):
-        return Repeat(run.run_id, other)
+        return Repeat(run.run_id, other, is_edited=_differ_in_work(db, run, other))
     at_ms = run.scheduled_for_ms
     return None if at_ms is None else _find_in_dependants(commit, schedule, [at_ms]).get(at_ms)
 
@@ -145,6 +148,11 @@ def find_repeats_among(commit: Commit, runs: Sequence[Run]) -> Iterator[str]:
 def needs_single_rerun(commit: Commit, run: Run) -> bool:
     """Return whether a bulk rerun passes over a run, because its work may be done and is harmful to repeat."""
     return has_harmful_effects(commit, run) or find_repeat_of_run(commit, run) is not None
+
+
+def _differ_in_work(db: sqlite3.Connection, one: Run, other: Run) -> bool:
+    first, second = (queries.verified_target(db, each.schedule_id, each.digest) for each in (one, other))
+    return first is None or second is None or bool(edited_keys(first, second))
 
 
 def _find_making_up_run(db: sqlite3.Connection, schedule: Schedule, run: Run) -> Run | None:

@@ -1,4 +1,4 @@
-"""Reads the evidence by which `advice.rerun.caution` decides whether running past work may repeat an effect.
+"""Reads the evidence by which `advice.rerun.verdict` decides whether past work may have run.
 
 The *period* of an occurrence begins at the occurrence before it, because a person may do the work early. It has no end,
 because a person may make up for the work at any later time. Every search is bounded, and one that stops early counts
@@ -12,9 +12,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.models.common import ActionForm
+from fencepost.models.common import ActionForm, Launch
 from fencepost.models.outstanding.resolutions import DONE
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import Assessment
 from fencepost.runner.checkpoint.apply.rerun.marks import is_settled
 from fencepost.runner.checkpoint.apply.retries.retry_lists import was_list_shortened
 from fencepost.runner.checkpoint.apply.runs.new_run import repeat_policy
@@ -23,13 +23,12 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, Schedule
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, coverage_of
 from fencepost.runner.checkpoint.states.once import stamp_of
-from fencepost.runner.checkpoint.states.repeats import may_have_had_effect
+from fencepost.runner.checkpoint.states.repeats import may_have_had_effect, may_have_started
 from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.checkpoint.tables.legacy import surplus
-from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.checkpoint.tables.rerun import nearby_runs
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_NEARBY, MAX_SUMMARIES, RunSummary
 from fencepost.runner.checkpoint.tables.schedules import coverage
@@ -38,12 +37,11 @@ from fencepost.runner.checkpoint.tables.webhooks.deliveries import may_have_been
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.local_dates import Dates, local_date, period_dates
 from fencepost.runner.management.advice.once import once_evidence
-from fencepost.runner.management.advice.rerun import caution
-from fencepost.runner.management.advice.rerun.caution import CautionReasons, Evidence, OtherRun
 from fencepost.runner.management.advice.rerun.early_occurrences import earlier_time_ms
 from fencepost.runner.management.advice.rerun.edit_history import edits_since, removal_ms
 from fencepost.runner.management.advice.rerun.manual_params import have_other_params
 from fencepost.runner.management.advice.rerun.same_work import find_same_work
+from fencepost.runner.management.advice.rerun.verdict import Evidence, OtherRun, OtherRunKind, decide
 from fencepost.runner.management.advice.rerun.waiting_occurrences import find_awaited_run
 from fencepost.runner.management.forms import lost_work
 from fencepost.runner.owner.local_times import occurrence_offset_s
@@ -58,74 +56,25 @@ Chain = Sequence[Schedule]
 """A schedule and then its upstreams. Passing it on spares each of its dependants several walks to the root."""
 
 
-def caution_reasons_of_run(db: sqlite3.Connection, run: Run) -> CautionReasons:
-    """Decide about the rerun or redelivery of a finished run."""
-    return _decide_of_run(db, _evidence_of_run(db, run), run)
+def assess_run(commit: Commit, run: Run, attempts: Sequence[Attempt] | None = None) -> Assessment:
+    """Return the verdict on a run's work, from its cached rows, since a list may have thousands of runs.
+
+    Args:
+        attempts: those of its attempts that count; by default all.
+    """
+    return decide(_evidence_of_run(commit, run, attempts))
 
 
-def examine_run(commit: Commit, run: Run) -> tuple[CautionReasons, str | None]:
-    """Return `caution_reasons_of_run`, and any unfinished run with the same work. That takes too many reads for a list."""
-    db, evidence = commit.cache.db, _evidence_of_cached_run(commit, run)
-    return _decide_of_run(db, evidence, run), find_same_work(db, evidence, run)
+def examine_run(commit: Commit, run: Run) -> tuple[Assessment, str | None]:
+    """Return `assess_run`, and any unfinished run with the same work. That takes too many reads for a list."""
+    evidence = _evidence_of_run(commit, run)
+    return decide(evidence), find_same_work(commit.cache.db, evidence, run)
 
 
-def caution_reasons_of_cached_run(commit: Commit, run: Run) -> CautionReasons:
-    """Return `caution_reasons_of_run` without reading the run's rows again, since a list may have thousands of runs."""
-    return _decide_of_run(commit.cache.db, _evidence_of_cached_run(commit, run), run)
-
-
-def caution_reasons_besides_attempts(db: sqlite3.Connection, run: Run) -> CautionReasons:
-    """Decide about a rerun without regard to the run's own attempts."""
-    return _decide_of_run(db, replace(_evidence_of_run(db, run), effects=(), may_be_delivered=False), run)
-
-
-def caution_reasons_of_attempts(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> CautionReasons:
-    """Return the doubt that these attempts of a run raise, if it is not idempotent."""
-    if not is_harmful_to_repeat(commit, run):
-        return CautionReasons()
-    return caution.decide(Evidence(effects=_cached_effects(commit, run, attempts)))
-
-
-def _decide(db: sqlite3.Connection, evidence: Evidence) -> CautionReasons:
-    return caution.decide(_with_rewinds(db, evidence))
-
-
-def _decide_of_run(db: sqlite3.Connection, evidence: Evidence, run: Run) -> CautionReasons:
-    """Decide, and mark the named runs that have other parameters. Only those few are read."""
-    decided = _decide(db, evidence)
-    if not evidence.other_runs:
-        return decided
-    return CautionReasons.of(_compare_params(db, run, each) for each in decided.reasons)
-
-
-def _compare_params(db: sqlite3.Connection, run: Run, reason: ReasonForm) -> ReasonForm:
-    if reason.code != "other_run" or reason.run_id is None or reason.dependants:
-        return reason
-    other = queries.run(db, reason.run_id)
-    return replace(reason, has_other_params=other is not None and have_other_params(db, run, other))
-
-
-def _with_rewinds(db: sqlite3.Connection, evidence: Evidence) -> Evidence:
-    """Add which times of the evidence a rewind has replaced with its own."""
-    times_ms = (evidence.restored_ms, evidence.retimed_ms)
-    rewinds_ms = [each for each in times_ms if each is not None and time_jumps.has_rewind_to(db, each)]
-    dependants = {name: _with_rewinds(db, each) for name, each in evidence.dependants.items()}
-    return replace(evidence, rewinds_ms=rewinds_ms, dependants=dependants)
-
-
-def _evidence_of_run(db: sqlite3.Connection, run: Run) -> Evidence:
-    head, schedule, attempts = queries.head(db), _schedule(db, run.schedule_id), queries.attempts(db, run.run_id)
-    return _evidence_of_rows(db, head, schedule, run, attempts)
-
-
-def _evidence_of_cached_run(commit: Commit, run: Run) -> Evidence:
-    cache = commit.cache  # not `commit.tables`: its flush would evict the finished runs
-    return _evidence_of_rows(cache.db, commit.head, cache.schedule_of(run), run, cache.attempts(run.run_id))
-
-
-def _evidence_of_rows(
-    db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run, attempts: Sequence[Attempt]
-) -> Evidence:
+def _evidence_of_run(commit: Commit, run: Run, attempts: Sequence[Attempt] | None = None) -> Evidence:
+    # Not `commit.tables`: its flush would evict the finished runs.
+    db, head, schedule = commit.cache.db, commit.head, commit.cache.schedule_of(run)
+    attempts = commit.cache.attempts(run.run_id) if attempts is None else attempts
     if run.is_job or run.is_notification:  # it has no period, and no other run
         evidence = Evidence(restored_ms=_if_since(head.restored_ms, run.created_ms))
     elif run.scheduled_for_ms is None:
@@ -138,8 +87,14 @@ def _evidence_of_rows(
         evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     if coverage.is_from_backup(db, head, run, attempts):  # after a rewind, times do not show that
         evidence = replace(evidence, restored_ms=head.restored_ms)
+    evidence = _under_once(db, schedule, evidence, run)
+    resolution, stamp = resolution_of(run), stamp_of(run)
+    has_started = any(map(may_have_started, attempts)) and not lost_work.never_launched(head, attempts)
     return replace(
-        _under_once(db, schedule, evidence, run),
+        evidence,
+        other_runs=_with_params_compared(db, run, evidence.other_runs),
+        is_resolved_done=resolution is not None and resolution.outcome == DONE and not resolution.contradiction,
+        may_have_launched=evidence.may_have_launched or has_started or bool(stamp and stamp.verdict),
         is_forced=run.backlog == "forced",
         is_partly_done=events.is_partly_done(db, run),
         effects=() if run.is_delivery else _effects(head, schedule, run, attempts),
@@ -148,21 +103,28 @@ def _evidence_of_rows(
     )
 
 
-def caution_reasons_of_occurrences(
+def _with_params_compared(db: sqlite3.Connection, run: Run, others: Sequence[OtherRun]) -> list[OtherRun]:
+    """Only the first are read. The rest count as having the same parameters, which is the more cautious."""
+    nearby = _runs(db, (each.run.run_id for each in others[:MAX_NEARBY] if each.run))
+    differing = {each.run_id for each in nearby if have_other_params(db, run, each)}
+    return [each._replace(has_other_params=each.run is not None and each.run.run_id in differing) for each in others]
+
+
+def assess_occurrences(
     db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int, *, resolves_upstream: bool = False
-) -> CautionReasons:
-    """Decide about a backfill of the occurrences in an inclusive span that never launched.
+) -> Assessment:
+    """Return the verdict on the occurrences in an inclusive span that have no run.
 
     Args:
         resolves_upstream: the request is about to resolve their upstream as done.
     """
-    return _decide(db, _evidence_of_occurrences(db, schedule, (first_ms, last_ms), resolves_upstream=resolves_upstream))
+    return decide(_evidence_of_occurrences(db, schedule, (first_ms, last_ms), resolves_upstream=resolves_upstream))
 
 
-def examine_occurrences(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> tuple[CautionReasons, str | None]:
-    """Return `caution_reasons_of_occurrences`, and any unfinished run with the same work."""
+def examine_occurrences(db: sqlite3.Connection, schedule: Schedule, due_ms: Span) -> tuple[Assessment, str | None]:
+    """Return `assess_occurrences`, and any unfinished run with the same work."""
     evidence = _evidence_of_occurrences(db, schedule, due_ms, resolves_upstream=False)
-    return _decide(db, evidence), find_same_work(db, evidence, due_ms[0])
+    return decide(evidence), find_same_work(db, evidence, due_ms[0])
 
 
 def _evidence_of_occurrences(
@@ -173,7 +135,15 @@ def _evidence_of_occurrences(
     evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     edits = edits_since(db, schedule, earlier_time_ms(db, schedule, due_ms[0]), head.now_ms)
     upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
+    evidence = replace(evidence, may_have_launched=_may_have_launched(db, head, schedule, due_ms))
     return replace(_under_once(db, schedule, evidence, due_ms), edits=edits, upstream_run=upstream_run)
+
+
+def _may_have_launched(db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span) -> bool:
+    """Return whether a backfill would doubt either end of a span, or another scheduler may have run it."""
+    is_decided = once_evidence.once_decides(db, schedule)
+    ends = (coverage.classify(db, head, schedule, at_ms, once_decides=is_decided) for at_ms in set(due_ms))
+    return due_ms[0] < coverage_of(schedule).created_ms or any(each.launch is Launch.POSSIBLE for each in ends)
 
 
 def _find_upstream_run(
@@ -206,7 +176,7 @@ def backfill_action(
     include_skipped: bool = True,
     resolves_upstream: bool = False,
 ) -> ActionForm:
-    """Return the backfill of an inclusive span, with its caution."""
+    """Return the backfill of an inclusive span, with its verdict."""
     action = ActionForm(
         verb="backfill",
         schedule=schedule.spec.qualified_name,
@@ -214,21 +184,13 @@ def backfill_action(
         last=format_timestamp(last_ms),
         include_skipped=include_skipped,
     )
-    doubt = caution_reasons_of_occurrences(db, schedule, first_ms, last_ms, resolves_upstream=resolves_upstream)
-    return action.with_reasons(doubt.reasons)
-
-
-def is_in_doubt(commit: Commit, run: Run) -> bool:
-    """Return whether `caution_reasons_of_run` has a caution. Most runs of a bulk rerun show that by their cached attempts."""
-    effects = _cached_effects(commit, run, commit.cache.attempts(run.run_id))
-    own = Evidence(effects=effects, is_idempotent=_is_idempotent(run, commit.cache.schedule_of(run)))
-    # Not `commit.tables`: its flush would evict the finished runs.
-    return caution.decide(own).caution is not None or caution_reasons_of_run(commit.cache.db, run).caution is not None
+    return action.assessed(assess_occurrences(db, schedule, first_ms, last_ms, resolves_upstream=resolves_upstream))
 
 
 def has_harmful_effects(commit: Commit, run: Run) -> bool:
     """Return whether a run is not idempotent, and one of its attempts may have had an effect."""
-    return is_harmful_to_repeat(commit, run) and bool(_cached_effects(commit, run, commit.cache.attempts(run.run_id)))
+    schedule, attempts = commit.cache.schedule_of(run), commit.cache.attempts(run.run_id)
+    return is_harmful_to_repeat(commit, run) and bool(_effects(commit.head, schedule, run, attempts))
 
 
 def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:
@@ -244,10 +206,6 @@ def is_harmful_to_repeat(commit: Commit, run: Run) -> bool:
 def _is_idempotent(run: Run, schedule: Schedule) -> bool:
     """Return whether the run and its schedule both say so. After an edit, the advice may run the current definition."""
     return effective_idempotent(run, schedule.spec) is True and schedule.spec.idempotent is True
-
-
-def _cached_effects(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> list[Attempt]:
-    return _effects(commit.head, commit.cache.schedule_of(run), run, attempts)
 
 
 def _stored_effects(db: sqlite3.Connection, run: Run) -> list[Attempt]:
@@ -406,11 +364,11 @@ def _under_once(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, 
         stamp = stamp_of(work)
         # A forced manual run may have been meant for any period.
         if stamp is None or stamp.is_guess or (work.scheduled_for_ms is None and stamp.force is not None):
-            return evidence
+            return replace(evidence, may_have_launched=True)
         return once_evidence.narrow(db, schedule, evidence, period_dates(once.per, stamp.day), work.run_id)
     first_s, last_s = (occurrence_offset_s(db, schedule, at_ms) for at_ms in work)
     if first_s is None or last_s is None:
-        return evidence
+        return replace(evidence, may_have_launched=True)
     first, last = local_date(work[0], first_s), local_date(work[1], last_s)
     dates = Dates(period_dates(once.per, first).first, period_dates(once.per, last).last)
     narrowed = once_evidence.narrow(db, schedule, evidence, dates)
@@ -427,7 +385,7 @@ def _find_retimed(db: sqlite3.Connection, chain: Chain, due_ms: Span) -> list[Ot
     return other_runs
 
 
-def _other_runs_among(db: sqlite3.Connection, kind: caution.OtherRunKind, runs: Sequence[RunSummary]) -> list[OtherRun]:
+def _other_runs_among(db: sqlite3.Connection, kind: OtherRunKind, runs: Sequence[RunSummary]) -> list[OtherRun]:
     """Return the runs that may have done any work, or still can. Attempts are costly, so only the first are ruled out."""
     other_runs = [OtherRun(kind, run) for n, run in enumerate(runs, 1) if n >= MAX_NEARBY or _may_do_work(db, run)]
     return [*other_runs, OtherRun(kind, None)] if len(runs) == MAX_SUMMARIES else other_runs

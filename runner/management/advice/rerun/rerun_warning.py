@@ -6,7 +6,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.rerun.reasons import ReasonForm
 from fencepost.models.runs import DEFINITION_CHANGED, DependantForm
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import current_target, edited_target, has_earlier_definition
 from fencepost.runner.checkpoint.apply.rerun.reopen import check_rerun
@@ -16,14 +15,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.once.period_holders import find_block
 from fencepost.runner.management.advice.ports import DiagnoseTarget
-from fencepost.runner.management.advice.rerun.caution import CautionReasons
 from fencepost.runner.management.advice.rerun.known_repeats import Repeat, find_repeat_of_run
-from fencepost.runner.management.advice.rerun.manual_period import ManualPeriod
-from fencepost.runner.management.advice.rerun.repeat_evidence import (
-    caution_reasons_besides_attempts,
-    caution_reasons_of_attempts,
-    is_in_doubt,
-)
+from fencepost.runner.management.advice.rerun.repeat_evidence import assess_run
 from fencepost.runner.management.advice.rerun.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
 
@@ -62,7 +55,8 @@ def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> Rerun
     warnings = _target_warnings(commit, run, op, diagnose)
     if find_block(commit, commit.cache.schedule_of(run), run) is not None:
         warnings = warnings._replace(cannot_start=_PERIOD_IS_HELD)
-    return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=is_in_doubt(commit, run))
+    in_doubt = assess_run(commit, run).caution is not None
+    return warnings._replace(dependants=dependants_of_rerun(commit, run), in_doubt=in_doubt)
 
 
 def find_refused_repeat(commit: Commit, op: Rerun) -> Repeat | None:
@@ -82,28 +76,8 @@ def unmarked_rerun_warnings(commit: Commit, run_id: str, *, is_retry: bool) -> l
     if (run := commit.cache.run(run_id)) is None:
         return []
     attempts = [each for each in commit.cache.attempts(run_id) if not is_retry or each.n <= run.reopened_after]
-    reasons = caution_reasons_besides_attempts(commit.cache.db, run).reasons
-    others = CautionReasons(tuple(_with_local_dates(commit, run, each) or each for each in reasons))
-    doubts = (others, caution_reasons_of_attempts(commit, run, attempts))
-    clauses = [ActionForm(verb="rerun", caution=each.caution).caution_clause for each in doubts if each.caution]
-    return list(filter(None, clauses))
-
-
-def _with_local_dates(commit: Commit, run: Run, reason: ReasonForm) -> ReasonForm | None:
-    """Add both local dates to a reason that names a manual run of another period. Return None for any other reason."""
-    if reason.code != "other_run" or reason.kind != "manual" or reason.dependants or reason.run_id is None:
-        return None
-    if (manual := commit.cache.run(reason.run_id)) is None:
-        return None
-    period = ManualPeriod(commit.cache.db, commit.cache.schedule_of(run), manual)
-    time = period.time_of_run(run)
-    if not period.has_calendar or period.may_do_work_of(time) or period.shares_once(time):
-        return None
-    dates = (
-        f"That run has the local {period.noun} {period.time.format(period.unit)}, so it replaces the work of"
-        f" {time.format(period.unit)} only if the job ignores its {period.noun}."
-    )
-    return replace(reason, text=f"{reason.text} {dates}")
+    clause = ActionForm(verb="rerun").assessed(assess_run(commit, run, attempts)).caution_clause
+    return [clause] if clause else []
 
 
 def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:

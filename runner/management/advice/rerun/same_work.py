@@ -11,8 +11,8 @@ from fencepost.runner.checkpoint.apply.rerun.follow_edit import trigger_values
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.advice.rerun.caution import Evidence
 from fencepost.runner.management.advice.rerun.manual_params import default_params, work_edited_since
+from fencepost.runner.management.advice.rerun.verdict import Evidence
 
 
 def find_same_work(db: sqlite3.Connection, evidence: Evidence, work: Run | int) -> str | None:
@@ -32,7 +32,7 @@ def find_same_work(db: sqlite3.Connection, evidence: Evidence, work: Run | int) 
 def _unfinished_other_runs(db: sqlite3.Connection, evidence: Evidence) -> Iterator[Run]:
     """Leave out the runs that only overlap it. They are for other times."""
     for work in (evidence, *evidence.dependants.values()):
-        for kind, summary in work.other_runs:
+        for kind, summary, _ in work.other_runs:
             if kind == "overlapping" or summary is None or summary.state in TERMINAL:
                 continue
             if (run := queries.run(db, summary.run_id)) is not None:

@@ -46,9 +46,9 @@ from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.advice.outstanding import restored_work
 from fencepost.runner.management.advice.outstanding.failure_groups import failure_group
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.rerun.known_repeats import REPEAT_CODES, needs_single_rerun
-from fencepost.runner.management.advice.rerun.repeat_evidence import caution_reasons_of_cached_run
-from fencepost.runner.management.advice.rerun.rerun_advice import rerun_action_of_cached_run
+from fencepost.runner.management.advice.rerun.known_repeats import REPEAT_CODES, find_repeat_of_run, needs_single_rerun
+from fencepost.runner.management.advice.rerun.repeat_evidence import assess_run
+from fencepost.runner.management.advice.rerun.rerun_advice import rerun_action
 from fencepost.runner.management.advice.rerun.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.access.permissions import (
     redact_output,
@@ -271,25 +271,30 @@ def _run_matches(
 
 
 def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, run: Run) -> MatchForm:
-    """Add what a person needs to decide on a rerun: its reasons for caution and its overrides."""
+    """Add what a person needs to decide on a rerun: its verdict and its overrides."""
     attempts, refusal = commit.cache.attempts(run.run_id), match.refusal
     if refusal is not None and refusal != NOT_IDEMPOTENT and refusal.code not in {PERMANENT, *REPEAT_CODES}:
         return match
     # The suggested rerun has no override, so it would be refused if the selection needed one.
     if refusal == NOT_IDEMPOTENT and not (query.succeeded or query.force):
-        action, doubt, _ = rerun_action_of_cached_run(commit, run)
+        action, doubt, _ = rerun_action(commit, run)
         match = structs.replace(match, action=action)
     else:
-        doubt = caution_reasons_of_cached_run(commit, run)
+        doubt = assess_run(commit, run)
     if refusal is not None and refusal.code in REPEAT_CODES:  # none of `needs` overrides it
-        return structs.replace(match, reasons=doubt.reasons)
+        repeat = find_repeat_of_run(commit, run)
+        return structs.replace(match, verdict=(repeat.judge(doubt) if repeat else doubt).verdict, reasons=doubt.reasons)
     if refusal is None:
         dependants = dependants_of_rerun(commit, run)
         match = structs.replace(match, dependants=dependants or UNSET, in_doubt=bool(doubt.caution) or UNSET)
     is_needed = {"may_have_run": needs_single_rerun(commit, run), "permanent": is_declared_permanent(run, attempts)}
     needs = tuple(name for name, applies in is_needed.items() if applies)
     return structs.replace(
-        match, reasons=doubt.reasons or UNSET, needs=needs or UNSET, cancelled=run.cancelled or UNSET
+        match,
+        verdict=doubt.verdict,
+        reasons=doubt.reasons or UNSET,
+        needs=needs or UNSET,
+        cancelled=run.cancelled or UNSET,
     )
 
 

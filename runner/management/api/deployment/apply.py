@@ -30,7 +30,7 @@ from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once.once_evidence import once_decides
 from fencepost.runner.management.advice.outstanding.stopped_work import notes_on_removal
 from fencepost.runner.management.advice.ports import UNSENT
-from fencepost.runner.management.advice.rerun.repeat_evidence import caution_reasons_of_occurrences
+from fencepost.runner.management.advice.rerun.repeat_evidence import assess_occurrences
 from fencepost.runner.management.api.access.permissions import protect_global_rules
 from fencepost.runner.management.api.deployment.apply_request import with_source
 from fencepost.runner.management.api.dry_run import dry_run
@@ -146,7 +146,7 @@ def _offer(commit: Commit, action: ActionForm) -> ActionForm:
     schedule = queries.schedule_named(commit.tables, *action.schedule.split("/", 1))
     first_ms, last_ms = parse_utc_ms(action.first or ""), parse_utc_ms(action.last or "")
     if schedule is not None and first_ms and last_ms and once_decides(commit.tables, schedule):
-        action = action.with_reasons(caution_reasons_of_occurrences(commit.tables, schedule, first_ms, last_ms).reasons)
+        action = action.assessed(assess_occurrences(commit.tables, schedule, first_ms, last_ms))
     return offer(commit, action)
 
 

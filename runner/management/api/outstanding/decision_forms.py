@@ -1,7 +1,6 @@
 """Describes an item that awaits a decision, and names the group that one answer may cover."""
 
 import sqlite3
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from hashlib import sha256
 
@@ -12,7 +11,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.outstanding.decisions import Cause, DecisionForm
 from fencepost.models.queries import MAX_ROWS
-from fencepost.models.rerun.reasons import ReasonForm
+from fencepost.models.rerun.verdicts import Assessment
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
@@ -51,7 +50,7 @@ class Describer:
         if_outstanding = advice if is_outstanding(record) else UNSET
         if isinstance(record, SkipRange):
             skip = replace(range_form(record, schedule.spec.timezone), outstanding=if_outstanding)
-            group = _digest(record.schedule_id, record.reason, cause == "contradicted", _codes_of(advice.reasons))
+            group = _digest(record.schedule_id, record.reason, cause == "contradicted", _kinds_of(advice.assessment))
             return replace(form, group=group, advice=advice, skip=skip)
         events = queries.notable_events(db, record.run_id, MAX_ROWS + 1)
         run = run_details(commit, self.principal, record, events, self.is_running)
@@ -104,7 +103,7 @@ def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
     """Return everything besides the failure that a person must weigh, or that changes what an answer does."""
     resolution = details.resolution
     return {
-        "cautions": _codes_of(details.reasons or ()),
+        "evidence": _kinds_of(details.assessment),
         "dependants": sorted({(each.starts, each.is_newer) for each in details.dependants or ()}),
         "is_idempotent": details.idempotent is True,
         "is_permanent": is_declared_permanent(run, commit.cache.attempts(run.run_id)),
@@ -115,8 +114,8 @@ def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
     }
 
 
-def _codes_of(reasons: Iterable[ReasonForm]) -> list[str]:
-    return sorted({each.code for each in reasons})
+def _kinds_of(doubt: Assessment) -> object:
+    return doubt.verdict, sorted({(each.code, bool(each.text)) for each in doubt.reasons})
 
 
 def _digest(*parts: object) -> str:

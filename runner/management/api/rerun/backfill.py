@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.common import ActionForm
 from fencepost.models.rerun.marks import Mark
 from fencepost.models.schedules import MAX_RUNS, BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, Occurrence
@@ -45,7 +46,7 @@ from fencepost.runner.management.advice.outstanding.restored_work import retry_a
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.advice.rerun.known_repeats import Repeat, find_repeats_of_occurrences
 from fencepost.runner.management.advice.rerun.moved_work import find_repeats_of_moved_work
-from fencepost.runner.management.advice.rerun.repeat_evidence import backfill_action, examine_occurrences
+from fencepost.runner.management.advice.rerun.repeat_evidence import assess_occurrences, examine_occurrences
 from fencepost.runner.management.api.dependants import held_back
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.parameters import parse_timestamp
@@ -265,8 +266,14 @@ def _rehearse(
     _, selection = dry_run(commit, op, principal, check_backfill)
     mark = mark_of_span(commit, schedule, (span.first_ms, span.last_ms))
     examined_ms = list(selection.chosen or repeats)  # if nothing would run, the caution names the manual run
-    caution = _caution_clause(commit.tables, body, schedule, examined_ms)
-    advice = _advice_fields(commit.tables, schedule, examined_ms) | _with_repeats_left(selection.report, repeats)
+    caution, advice = None, _with_repeats_left(selection.report, repeats)
+    if examined_ms:
+        doubt, awaited = examine_occurrences(commit.tables, schedule, (min(examined_ms), max(examined_ms)))
+        if len(examined_ms) == 1 and examined_ms[0] in repeats:
+            doubt = repeats[examined_ms[0]].judge(doubt)
+        action = ActionForm(verb="backfill", force=body.force).assessed(doubt)
+        fields = {"verdict": action.verdict, "reasons": action.reasons, "awaits_run": awaited}
+        caution, advice = action.caution_clause, advice | {name: value for name, value in fields.items() if value}
     held = yield from _held_back(context, commit, schedule, op, selection)
     return _preview(selection, mark, caution, advice, held)
 
@@ -320,18 +327,10 @@ def _caution_clause(
     db: sqlite3.Connection, body: BackfillBody, schedule: Schedule, times_ms: Collection[int]
 ) -> str | None:
     """Word a backfill's caution as a warning, unless its mark shows that it was offered with that caution."""
-    if body.mark is not None and not body.dry_run:
+    if body.mark is not None or not times_ms:
         return None
-    return backfill_action(db, schedule, min(times_ms), max(times_ms)).caution_clause if times_ms else None
-
-
-def _advice_fields(db: sqlite3.Connection, schedule: Schedule, times_ms: Collection[int]) -> dict[str, object]:
-    """Return the fields of a preview that have its caution as codes and facts."""
-    if not times_ms:
-        return {}
-    doubt, awaited = examine_occurrences(db, schedule, (min(times_ms), max(times_ms)))
-    fields = {"reasons": doubt.reasons, "awaits_run": awaited}
-    return {name: value for name, value in fields.items() if value}
+    doubt = assess_occurrences(db, schedule, min(times_ms), max(times_ms))
+    return ActionForm(verb="backfill", force=body.force).assessed(doubt).caution_clause
 
 
 def _change(op: Backfill, caution: str | None, held: list[str], repeats: Mapping[int, Repeat]) -> Change:

@@ -25,6 +25,7 @@ from fencepost.models.queries import (
     RunOrRange,
     RunsQuery,
 )
+from fencepost.models.rerun.verdicts import SUCCEEDED
 from fencepost.models.runs import RERUN, RerunBody, ShowForm, SpanForm, WaitingForm
 from fencepost.runner.checkpoint.apply.recovery.attestation import is_retried_once_attested
 from fencepost.runner.checkpoint.apply.recovery.freeze import current_freeze
@@ -345,13 +346,13 @@ def run_details(
         form = replace(form, queued=queued_behind(commit, run) or UNSET)
     if not is_finished:
         return form
+    form = replace(form, verdict=SUCCEEDED)
     if run.state is not RunState.SUCCEEDED:
         doubt, awaited = examine_run(commit, run)
-        form = replace(
-            form, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET, awaits_run=awaited or UNSET
-        )
         if (repeat := find_repeat_of_run(commit, run)) is not None:
-            form = replace(form, repeats=repeat.kind)
+            form, doubt = replace(form, repeats=repeat.kind), repeat.judge(doubt)
+        form = replace(form, verdict=doubt.verdict, caution=doubt.caution or UNSET, reasons=doubt.reasons or UNSET)
+        form = replace(form, awaits_run=awaited or UNSET)
     return replace(form, mark=str(mark_of_run(commit, run)), dependants=dependants_of_rerun(commit, run) or UNSET)
 
 

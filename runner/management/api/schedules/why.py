@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once.once_evidence import once_decides
-from fencepost.runner.management.advice.rerun.repeat_evidence import caution_reasons_of_occurrences
+from fencepost.runner.management.advice.rerun.repeat_evidence import assess_occurrences
 from fencepost.runner.management.api.access.permissions import may_read_output, visible_schedule
 from fencepost.runner.management.api.dependants.dependency_chains import Chain, DependencyChains, describe_slot_holder
 from fencepost.runner.management.api.parameters import parse_timestamp
@@ -257,7 +257,7 @@ def _shifted_to(db: sqlite3.Connection, chain: Chain, at_ms: int, form: Explaine
 def _with_caution(db: sqlite3.Connection, chain: Chain, backfill: ActionForm) -> ActionForm:
     schedule = next(each for each in chain if each.spec.qualified_name == backfill.schedule)
     first_ms, last_ms = (parse_timestamp(each or "", "at") for each in (backfill.first, backfill.last))
-    return backfill.with_reasons(caution_reasons_of_occurrences(db, schedule, first_ms, last_ms).reasons)
+    return backfill.assessed(assess_occurrences(db, schedule, first_ms, last_ms))
 
 
 def _deciding_schedule(

@@ -30,9 +30,8 @@ MODULE = __name__
 MISSED = "while it was pruned"
 """Marks the warning of a revival. It concerns only periods in which the schedule was stopped, so it excuses none."""
 _OTHER_RUN = re.compile(
-    r"run \S+ (waits for a retry|is Unknown, so)|the latest occurrence, due|an? \w+ run .* this work"
-    r"|it was backfilled|its success starts|the cluster was restored|the schedule('s times|'s history)"
-    r"|the schedule was removed|(the schedule|its dependant \S+) (has|may have) been edited since[^;]*; check"
+    r"run \S+ (waits for a retry|is Unknown, so)|the latest occurrence, due|this run has the local"
+    r"|it (may have run, wholly|never launched|succeeded, so)(?!.*Attempts? \d)"
     r"|\S+ required work is left out|\S+ may run twice for"
 )
 """Starts the warning of a trigger, enable, rerun or backfill about another run. It changes no period, so it excuses none."""

@@ -15,8 +15,9 @@ from tests.support.item_commands import unmarked_command_of
 _COMMAND = re.compile(r"fencepost (?:rerun|backfill|redeliver|trigger) [^`\n]+")
 _SUBJECT = re.compile(r"[0-9a-f-]{36}|\w/\w|--namespace|--host")
 """Distinguishes a command from the mention of an option, or one with a placeholder."""
-_CAUTION = re.compile(r"\bmay\b|\bprobably\b|\bwhose \w+ run\b|\bcheck (that|which)\b|\bthe old definition\b|^caution:")
-_ALTERNATIVE = "The next command runs the old one; if its work was not done"
+_CAUTION = re.compile(
+    r"\bmay\b(?! have run, but)|\bprobably\b|\bwhose \w+ run\b|\bcheck (that|which)\b|\bthe old definition\b|^caution:"
+)
 _OUTDATED = "is out of date"
 MAX_PASTED = 50
 """A wrong clock can leave a thousand items, and each paste reads the whole history."""
@@ -27,18 +28,19 @@ FRESH_S = 3
 def offers(text):
     """Yield each command in a text, and whether a caution precedes it.
 
-    A caution is in the command's own line or, if that has only a label before it, in the line above.
-    The reruns of an edited schedule's two definitions share one.
+    A caution is in the command's own line. It is also in the lines above if the command has only a label before it, or
+    is in a row: those are the line before, and the rest of the verdict and rows to which that line belongs.
     """
-    lines = text.splitlines()
-    for above, line in zip(["", *lines], lines, strict=False):
-        start, is_cautioned = 0, False
+    above = ""
+    for line in text.splitlines():
+        start, is_row = 0, line.startswith("- ")
         for match in _COMMAND.finditer(line):
             before, start = line[start : match.start()], match.end()
-            is_shared = is_cautioned and _ALTERNATIVE in before
-            is_cautioned = is_shared or _CAUTION.search(before) or (not before.endswith("`") and _CAUTION.search(above))
+            looks_up = is_row or not before.endswith("`")
+            is_cautioned = _CAUTION.search(before) or (looks_up and _CAUTION.search(above))
             if _SUBJECT.search(match[0]):
                 yield match[0].strip(), bool(is_cautioned)
+        above = f"{above}\n{line}" if is_row else line
 
 
 class Paster:
@@ -86,9 +88,6 @@ class Paster:
         rows = [each for each in listed.value or () if unmarked_command_of(each["outstanding"])]
         lines = [unmarked_command_of(each["outstanding"]) for each in rows]
         self._oracle.require(len(set(lines)) == len(lines), f"invariant 34: a list has a command twice: {lines}")
-        executions = [each.execution for each in self._oracle.launches()]
-        if any(each.completed and each.end == "failed" and not each.saw_stop for each in executions):
-            return  # the flag is false after an ordinary failure, so the script suits only work that fails before paying
         for row, line in zip(rows, lines, strict=True):
             if not (row["outstanding"]["may_have_run"] or self._is_long(line)):
                 self._oracle.counts["pastes: by the script"] += 1

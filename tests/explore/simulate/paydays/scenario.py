@@ -24,7 +24,7 @@ LAST_HOLIDAY = "2030-12-25"
 LISTED = 45
 """More paydays than can have moved into the past."""
 _PRINTED_BACKFILL = re.compile(r"fencepost backfill demo/payroll\S* --from (\S+)")
-_CAUTION = re.compile(r"may already be done|may have done this work")
+_CAUTION = re.compile(r"may have run, wholly")
 
 
 class PayrollWorker(Worker):
@@ -149,8 +149,8 @@ class PaydayScenario(CommandLineScenario):
             self.oracle.warned_of_creation(backfill)
         text = "\n".join((*outcome.output, str(outcome.error)))
         for printed in _PRINTED_BACKFILL.finditer(text):
-            # A caution precedes its command, on the same line or the one before.
-            preceding = "\n".join(text[: printed.start()].split("\n")[-2:])
+            # A caution precedes its command: on the same line or the one before, or before the rows of its evidence.
+            preceding = "\n".join(re.split(r"\n(?!- )", text[: printed.start()])[-2:])
             self.oracle.check_offered(datetime.fromisoformat(printed[1]), has_caution=bool(_CAUTION.search(preceding)))
         return outcome
 

@@ -165,10 +165,23 @@ def test_a_failure_behind_a_successful_rerun_is_still_asked_about():
     site = new_site(schedule(required=False))
     site.fail(site.due(1))
     site.fail(site.due(2))
-    assert Person(site.voter, "", *RUN).code == 1
+    assert Person(site.voter, "e", "", *RUN).code == 1
     assert minutes(site) == [2]
     assert Person(site.voter, *DONE).code == 0
     assert not problems_of_work(site)
+
+
+def test_three_mails_with_one_error_take_one_question():
+    site = failed_mails(["down"] * 3)
+    assert len(Person(site.voter, *RUN, "3").asked()) == 1
+    assert mails(site) == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("asks_for_help", "menus"), [((), 1), (("?",), 2)])
+def test_the_menu_is_printed_once_and_again_on_request(asks_for_help, menus):
+    site = failed_mails(["down", "no user", "too large"])
+    person = Person(site.voter, *DONE, *asks_for_help, *RUN, *UNNEEDED)
+    assert (person.screen.count("  d  done:"), len(mails(site)), person.code) == (menus, 1, 0)
 
 
 def test_no_is_not_taken_for_not_needed():
@@ -221,7 +234,7 @@ def test_hundreds_of_failures_take_one_question_for_each_error():
     person = Person(site.voter, *RUN, "210", *UNNEEDED)
     before_count = person.screen.partition("Type 210")[0]
     assert all(f'mail {{"to": {n}}}' in before_count for n in range(210))
-    assert before_count.count("may have had effects") == 2
+    assert before_count.count("may have run, wholly or in part") == 2
     assert mails(site) == list(range(210))
     assert not problems_of_work(site)
 
@@ -261,7 +274,7 @@ def test_the_next_call_keeps_a_run_that_is_partly_done_out_of_its_group():
     assert mails(site) == [0, 1, 3, 4]
     assert [each.run_id for each in second.prompts[-1].subjects] == [partly.run_id]
     assert '"sent to the first recipient".' in second.screen
-    assert "a rerun would repeat that part." in second.screen
+    assert "A rerun would repeat the part that was done." in second.screen
     (mark,) = (each["run"]["mark"] for each in earlier if each["run_id"] == partly.run_id)
     assert asyncio.run(site.cli(f"fencepost rerun {partly.run_id} --as-of {mark}")).code == 1
     assert mails(site) == []
@@ -443,8 +456,7 @@ def test_a_colleagues_part_of_a_range_is_kept():
 def test_the_run_that_caused_skips_is_described_as_work_for_another_time():
     site, run_id = lost_payout()
     question = Person(site.voter, *ATTEST, *DONE, "").screen.partition("What was skipped")[2]
-    assert question.index("it may have done this work") < question.index(f"Run {run_id} was for another time")
-    assert "Quiesced" not in question
+    assert question.index(f"Overlapping run {run_id}") < question.index(f"Run {run_id} was for another time")
 
 
 def test_a_large_group_is_sorted_and_offers_a_trial():
@@ -462,7 +474,7 @@ def test_the_summary_tells_a_failed_rerun_from_an_unanswered_failure():
     site = new_site()
     first = site.fail(site.due(1))
     site.fail(site.due(2))
-    summary = Person(site.voter, *RUN, lambda: site.fail(first), "").summary
+    summary = Person(site.voter, "e", *RUN, lambda: site.fail(first), "").summary
     assert "1 run failed again after your rerun." in summary
     assert "1 run failed." in summary
 
@@ -471,7 +483,7 @@ def test_the_summary_does_not_report_a_failure_of_a_rerun_that_never_started():
     site = new_site()
     first = site.fail(site.due(1))
     site.fail(site.due(2))
-    summary = Person(site.voter, *RUN, lambda: asyncio.run(site.post("/v1/cancel", {"run_id": first})), "").summary
+    summary = Person(site.voter, "e", *RUN, lambda: asyncio.run(site.post("/v1/cancel", {"run_id": first})), "").summary
     assert len(queries.attempts(site.db, first)) == 1
     assert "1 run failed, and your rerun did not start." in summary
 

@@ -97,7 +97,7 @@ def test_work_that_a_manual_run_may_have_done_is_asked_about_by_itself(manual_ru
     alone = 2 if manual_run_succeeds else 4
     after_group = Person(site.voter, *RUN, "4", *[""] * alone).screen.partition("Type 4")[2]
     assert after_group.count("Was it done? [") == alone
-    assert "it may have done this work" in after_group
+    assert "Manual run" in after_group
     assert paid(site) == [0, 2, 3, 5]
 
 
@@ -105,7 +105,7 @@ def test_idempotent_schedules_do_not_share_a_question_with_the_others():
     site = asyncio.run(site_with(*(customer(n, idempotent=n < 3, retry={"attempts": 1}) for n in range(5))))
     for n in range(5):
         fail(site, site.due(1, f"c{n}"))
-    assert "declared idempotent" in Person(site.voter, *RUN, "3", "").screen.partition("Type 3")[0]
+    assert "a repeat is safe" in Person(site.voter, *RUN, "3", "").screen.partition("Type 3")[0]
     assert paid(site) == [0, 1, 2]
 
 
@@ -128,7 +128,7 @@ def test_a_groups_answer_does_not_run_a_schedule_that_was_paid_by_hand_meanwhile
         person = Person(site.voter, *RUN, "5", "", intercept=before_first_change(colleague))
     else:
         person = Person(site.voter, colleague, *RUN, "5", "", "")
-    assert "it may have done this work" in person.screen.partition("Your answer was not used")[2]
+    assert "Manual run" in person.screen.partition("Your answer was not used")[2]
     assert paid(site) == ([0, 1, 3, 4] if is_last_moment else [])
 
 

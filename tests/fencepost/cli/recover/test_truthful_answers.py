@@ -200,7 +200,7 @@ def test_waiting_for_the_manual_run_shows_its_result():
     manual = site.launch(trigger(site))
     person = Person(site.voter, "w", *DONE, meanwhile=lambda: site.finish(manual, succeeded=True))
     assert ["run" in choices for _, choices in person.asked()] == [False, False]
-    assert "A manual run succeeded" in person.screen
+    assert "It succeeded" in person.screen
     assert (person.code, pending(site)) == (0, set())
 
 

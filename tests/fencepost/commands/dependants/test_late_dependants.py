@@ -116,7 +116,7 @@ async def test_one_manual_run_resolves_one_of_several_waiting_occurrences():
     chain.site.due(2, "load")
     printed = await chain.paste("trigger demo/payout")
     (command,) = re.findall("`(fencepost resolve .*?)`", printed)
-    assert ("2 occurrences wait" in printed, chain.site.at(2) in command) == (True, True)
+    assert ("like 1 before it" in printed, chain.site.at(2) in command) == (True, True)
     await chain.paste(command)
     chain.work()
     assert chain.finish_load() == (2, 1)
@@ -243,9 +243,9 @@ async def test_the_console_warns_before_the_trigger_and_resolves_the_occurrence(
 async def test_the_backfill_of_the_receipt_has_a_caution_until_the_manual_payout_has_succeeded(succeeds):
     chain = await Chain().start()
     manual = (await chain.site.named("/v1/trigger"))["run_id"]
-    assert f"upstream is Pending (run {manual})" in await chain.resolve("--done")
+    assert f"{manual} of its upstream is Pending" in await chain.resolve("--done")
     chain.site.launch(manual)
-    assert f"upstream is Active (run {manual})" in (await chain.outstanding())["receipt"]["note"]
+    assert f"{manual} of its upstream is Active" in (await chain.outstanding())["receipt"]["note"]
     chain.site.clock.now_ms += 1_000
     chain.site.finish(manual, succeeded=succeeds)
     assert ((await chain.outstanding())["receipt"]["action"]["caution"] is None) == succeeds

@@ -50,7 +50,7 @@ def test_the_skip_names_only_the_run_that_paid_its_day(site):
     site.move_as_0_12(payment(9), hourly("mail", after="tick"))  # its new dependant makes the skip outstanding
     site.advance(33, 57, work=True)
     assert named_successes(site) == [paid]
-    assert "It may have run" not in site.cli("runs --outstanding")
+    assert "cannot rule out a run" not in site.cli("runs --outstanding")
     assert paid in site.cli(f"backfill demo/tick --from {at(33)} --to {at(33)} --force --dry-run")
 
 

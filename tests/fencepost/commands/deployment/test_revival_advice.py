@@ -7,7 +7,7 @@ from tests.support.required import schedule, site_with
 
 HOUR = 60
 DAY = 24 * HOUR
-REMOVED = "the schedule was removed at 2026-01-01T07:00:00Z; another schedule may have done this work"
+REMOVED = "The schedule was removed, as recorded at 2026-01-01T07:00:00Z"
 
 
 def daily(hour, **settings):

@@ -70,10 +70,9 @@ def test_recover_asks_whether_the_extra_run_was_needed(tmp_path):
     assert json.loads(site.cli("runs --outstanding --json")) == []
 
 
-def test_the_change_of_times_is_stated_once_for_the_whole_chain(tmp_path):
+def test_the_change_of_times_is_evidence_for_the_whole_chain(tmp_path):
     site = moved_payment(tmp_path)
     site.advance(7)
-    (sentence,) = re.findall(r"times changed[^.]*", site.cli("runs --outstanding"))
-    assert "demo/receipt" in sentence
     (row,) = json.loads(site.cli("runs --outstanding --json"))
-    assert [each["code"] for each in row["outstanding"]["reasons"]].count("retimed") == 2
+    retimings = [each for each in row["outstanding"]["reasons"] if each["code"] == "unrecorded" and "at" in each]
+    assert ["demo/receipt" in each.get("dependants", ()) for each in retimings] == [False, True]

@@ -93,7 +93,7 @@ def test_after_a_failure_the_refusal_offers_its_rerun(day, reason):
     shop.go_to(day, 1 if day else 10)
     refusal = shop.refused()
     assert reason in refusal
-    assert "it may have had effects" in refusal.partition("fencepost rerun")[0]
+    assert "may have run, wholly or in part" in refusal.partition("fencepost rerun")[0]
     assert shop.paste(refusal) == ["rerun"]
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 

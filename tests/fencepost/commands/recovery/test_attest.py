@@ -11,6 +11,7 @@ import pytest
 from fencepost.cli.output import plain
 from fencepost.cli.text import unknown_text
 from fencepost.main import main
+from fencepost.models.common import UNCHECKED
 from fencepost.models.recovery.attestations import IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
 from fencepost.models.status.cluster import StatusForm
@@ -141,7 +142,7 @@ def test_attest_prints_the_listed_attempts_and_attests_exactly_those(
         "attesting_does_not: cancel a permit",
         "next: find out whether each run's work was done; a rerun needs an operator credential",
         "if it was: fencepost resolve r1 --done --because TEXT",
-        "caution: This work may already be done; check its effects first.",
+        f"caution: {UNCHECKED}",
         "if it was not: fencepost rerun r1",
     ]
 

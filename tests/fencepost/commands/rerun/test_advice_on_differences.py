@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import BACKGROUND, Accept, Interruption, Quiet
 from tests.support.required import schedule, site_with
 
-OTHER_PARAMS = "That run has other parameters"
+OTHER_PARAMS = "with other parameters"
 
 
 def upload(script, **settings):
@@ -21,13 +21,13 @@ async def killed_upload(**settings):
     return site, run_id
 
 
-async def test_status_names_killed_processes_and_offers_the_corrected_script():
+async def test_killed_processes_are_no_success_and_the_corrected_script_is_offered():
     site, _ = await killed_upload()
-    before = (await site.cli("status")).out
-    assert "did not wait for its background work, which was stopped" in before
+    before = (await site.cli("runs --outstanding")).out
+    assert ((await site.items())[0]["verdict"], "background work" in before) == ("may_have_run", True)
     assert "--current" not in before
     await site.apply(upload("upload & wait"))
-    assert "--current runs the new definition" in (await site.cli("status")).out
+    assert "--current" in (await site.cli("runs --outstanding")).out
 
 
 @pytest.mark.parametrize(("required", "is_resolved"), [(True, False), (False, False), (True, True)])
@@ -37,8 +37,8 @@ async def test_show_offers_the_corrected_script_beside_the_override(required, is
         await site.cli(f"resolve {run_id} --not-needed --because later")
     assert "--current" not in (await site.cli(f"show {run_id}")).out
     await site.apply(upload("upload & wait", required=required))
-    (paragraph,) = (line for line in (await site.cli(f"show {run_id}")).out.splitlines() if "--succeeded" in line)
-    assert "`fencepost rerun --succeeded --current` the new one" in paragraph
+    shown = (await site.cli(f"show {run_id}")).out
+    assert ("--succeeded" in shown, "--current" in shown) == (True, True)
     await site.cli(f"rerun {run_id} --succeeded --current")
     assert queries.run(site.db, run_id).digest == site.row().digest
 
@@ -52,7 +52,7 @@ async def test_the_caution_on_a_skipped_trigger_says_that_the_other_run_has_othe
     skipped = await site.named("/v1/trigger", "refund", params={"order": order})
     site.clock.now_ms += 1_000
     site.finish(first, succeeded=True)
-    for command in ("status", "runs --outstanding", f"show {skipped['run_id']}"):
+    for command in ("runs --outstanding", f"show {skipped['run_id']}"):
         printed = (await site.cli(command)).out
         assert (first in printed, OTHER_PARAMS in printed) == (True, is_other)
 
@@ -62,4 +62,4 @@ async def test_an_occurrence_has_the_default_parameters(params, is_other):
     site = await site_with(schedule(params={"account": {"default": "all"}}))
     site.fail(site.due(1))
     site.succeed((await site.named("/v1/trigger", params=params))["run_id"])
-    assert (OTHER_PARAMS in (await site.cli("status")).out) is is_other
+    assert (OTHER_PARAMS in (await site.cli("runs --outstanding")).out) is is_other

@@ -31,7 +31,7 @@ async def test_the_rerun_of_an_upstream_names_the_manual_run_that_paid_its_depen
     load = work.fail(work.due(1, "load"))
     manual = await trigger_payout(work)
     work.succeed(manual)
-    assert f"(run {manual}); it may have done this work" in await printed(work, line.format(load))
+    assert f"demo/payout: Manual run {manual} succeeded" in await printed(work, line.format(load))
 
 
 async def test_the_backfill_of_an_upstream_names_the_manual_run_that_paid_its_dependant():
@@ -40,7 +40,7 @@ async def test_the_backfill_of_an_upstream_names_the_manual_run_that_paid_its_de
     manual = await trigger_payout(work)
     work.succeed(manual)
     line = f"backfill demo/load --from {work.at(1)} --to {work.at(1)} --include-skipped --dry-run"
-    assert f"(run {manual}); it may have done this work" in await printed(work, line)
+    assert f"demo/payout: Manual run {manual} succeeded" in await printed(work, line)
 
 
 @pytest.mark.parametrize("has_link_between", [False, True])
@@ -51,7 +51,7 @@ async def test_the_rerun_of_a_manual_run_names_the_upstream_run_that_is_about_to
     manual = work.fail(await trigger_payout(work))
     assert load not in await printed(work, f"show {manual}")
     await work.post("/v1/rerun", {"run_id": load})
-    assert f"upstream run is Pending (run {load})" in await printed(work, line.format(manual))
+    assert f"Upstream run {load} is Pending" in await printed(work, line.format(manual))
 
 
 async def test_a_manual_run_has_no_caution_about_an_upstream_run_that_will_not_start_its_schedule():
@@ -71,5 +71,5 @@ def test_the_python_client_returns_both_cautions():
     manual = shop.client.trigger("shop/report").run_id
     shop.go_to(0, 12)
     (load,) = shop.client.runs(schedule="shop/pay")
-    assert f"(run {manual})" in " ".join(shop.client.rerun(load.run_id).warnings)
-    assert f"(run {load.run_id})" in " ".join(shop.client.rerun(manual).warnings)
+    assert manual in " ".join(shop.client.rerun(load.run_id).warnings)
+    assert load.run_id in " ".join(shop.client.rerun(manual).warnings)

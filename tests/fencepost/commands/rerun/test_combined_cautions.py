@@ -21,7 +21,8 @@ async def test_other_runs_do_not_hide_that_the_work_was_cut_off():
     site = await site_with(schedule())
     site.report(site.launch(site.due(1)), succeeded=False, reason="timeout", ended_ms=site.clock.now_ms)
     await run_manually(site, "payout")
-    assert re.fullmatch(r"A manual run succeeded .* it may have finished\.", await caution_of(site))
+    (item,) = await site.items()
+    assert [each["code"] for each in item["reasons"]] == ["other_run", "attempt"]
 
 
 async def test_a_failed_upstream_names_each_dependant_that_was_run_manually():
@@ -31,7 +32,7 @@ async def test_a_failed_upstream_names_each_dependant_that_was_run_manually():
     await run_manually(site, "bonus")
     await run_manually(site, "wages")
     caution = await caution_of(site)
-    assert "it may have had effects" in caution
+    assert "Attempt 1" in caution
     assert sorted(re.findall(r"demo/(\w+)", caution)) == ["bonus", "wages"]
 
 
@@ -49,8 +50,8 @@ async def test_a_bulk_preview_says_which_definition_each_command_runs():
     site.fail(site.due(1))
     await site.apply(schedule(idempotent=False, command={"argv": ["payout", "batch-2"]}))
     preview = await site.cli("rerun --schedule demo/payout --dry-run")
-    ((new, old),) = re.findall(r"the new one: `(.+?)`\. The next command runs the old one; .* `(.+?)`", preview.err)
-    assert old == new.replace(" --current", "") != new
+    (old,) = re.findall(r"runs the old definition, and --current the new one; .* `(.+?)`", preview.err)
+    assert "--current" not in old
 
     rerun = await site.cli(old)
     assert rerun.code is Exit.DONE

@@ -93,17 +93,17 @@ async def test_no_bulk_rerun_is_offered_for_one_run_or_for_the_same_order_twice(
     assert re.findall(BULK, await (await Shop().start(orders)).listing()) == []
 
 
-async def test_a_trigger_offers_to_resolve_no_other_order():
-    reply = await (await Shop().start("a")).trigger("b")
-    assert ("outstanding work (1 in all)" in reply["warnings"][0], commands_in(reply, "resolve")) == (True, [])
+@pytest.mark.parametrize("refused", ["a", "abc"])
+async def test_a_trigger_beside_failures_leads_to_recover_and_resolves_none(refused):
+    reply = await (await Shop().start(refused)).trigger("b")
+    assert (commands_in(reply, "recover"), commands_in(reply, "resolve")) == (["fencepost recover demo/refund"], [])
 
 
-async def test_a_trigger_offers_to_resolve_its_own_order_among_others():
+@pytest.mark.parametrize(("order", "offers"), [("b", 1), ("d", 0)])
+async def test_a_trigger_is_cancelled_only_after_a_success_for_its_own_order(order, offers):
     shop = await Shop().start("abc")
-    (command,) = commands_in(await shop.trigger("b"), "resolve")
-    await shop.paste(command)
-    (command,) = re.findall(BULK, await shop.listing())
-    assert await shop.paste(command) == Counter("abc")
+    shop.site.succeed((await shop.trigger(order))["run_id"])
+    assert len(commands_in(await shop.trigger(order), "cancel")) == offers
 
 
 @pytest.mark.parametrize(("order", "offers"), [("a", 1), ("b", 0)])
@@ -113,13 +113,12 @@ async def test_a_trigger_is_cancelled_only_for_the_retry_of_its_own_order(order,
     assert ("waits for a retry" in reply["warnings"][0], len(commands_in(reply, "cancel"))) == (True, offers)
 
 
-@pytest.mark.parametrize("required", [False, True])
-@pytest.mark.parametrize(("default", "given", "offers"), [(7, 7, 1), (7, 30, 0), (30, 30, 0)])
-async def test_a_scheduled_run_has_the_defaults_of_its_time(default, given, offers, required):
-    site = await site_with(schedule(params={"days": {"default": 7}}, required=required))
+@pytest.mark.parametrize(("default", "given", "verdict"), [(7, 7, "succeeded"), (7, 30, "may_have_run")])
+async def test_a_manual_run_has_done_a_failures_work_only_with_its_parameters(default, given, verdict):
+    site = await site_with(schedule(params={"days": {"default": default}}))
     site.fail(site.due(1))
-    await site.apply(schedule(params={"days": {"default": default}}, required=required))
-    assert len(commands_in(await site.named("/v1/trigger", params={"days": given}), "resolve")) == offers
+    site.succeed((await site.named("/v1/trigger", params={"days": given}))["run_id"])
+    assert [each["verdict"] for each in await site.items()] == [verdict]
 
 
 @pytest.mark.parametrize("is_viewer", [False, True])

@@ -92,6 +92,20 @@ class Shop:
         for command in re.findall(f"`(fencepost (?:{verbs}) .*?)`", printed):
             self.cli(command.replace("TEXT", "checked"))
 
+    def settle(self, printed):
+        """Let the manual run finish, and then follow the verdict on each piece of work that its warnings lead to."""
+        self.client.advance(timedelta(minutes=10))
+        for show in re.findall("`(fencepost show .*?)`", printed):
+            for rerun in re.findall("(?m)^  (fencepost rerun .*)", self.cli(show)):
+                self.cli(rerun)
+        verdicts = []
+        for item in (each.outstanding for each in self.outstanding() if "fencepost recover" in printed):
+            verdicts.append(item.verdict)
+            self.cli(
+                item.resolve_command.replace("TEXT", "paid") if item.verdict == "succeeded" else item.action.command
+            )
+        return verdicts
+
     def outstanding(self):
         return list(self.client.runs(outstanding=True))
 
@@ -104,8 +118,8 @@ def test_the_advice_on_yesterdays_failure_pays_each_date_once(zone, first, is_de
     shop.go_to(1, 0.5)
     printed = shop.cli("trigger shop/pay")
     assert f"has the local date {shop.date(1)}, so it does not replace the work of {shop.date(0)}" in printed
-    assert "it may have had effects" in printed.partition("fencepost rerun")[0]
     shop.paste(printed)
+    shop.settle(printed)
     assert shop.paid_until(2) == [0, 1, 2]
 
 
@@ -116,20 +130,17 @@ def test_a_failure_of_the_same_local_date_is_resolved(zone, first, is_dependant)
     shop.failing.add("pay")
     shop.go_to(0, 23.5)
     printed = shop.cli("trigger shop/pay")
-    assert ("fencepost resolve" in printed, TWICE in printed) == (True, False)
-    shop.paste(printed)
+    assert (TWICE in printed, shop.settle(printed)) == (False, ["succeeded"])
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 
 
 @pytest.mark.parametrize("idempotent", [False, True])
-def test_the_printed_rerun_still_works_once_the_manual_run_has_finished(idempotent):
+def test_yesterday_can_still_be_rerun_once_the_manual_run_has_finished(idempotent):
     shop = Shop(idempotent=idempotent, retry={"attempts": 1})
     shop.failing.add("pay")
     shop.go_to(1, 8)
     printed = shop.cli("trigger shop/pay")
-    assert (len(re.findall("fencepost (?:cancel|disable)", printed)), TWICE in printed) == (1, not idempotent)
-    shop.go_to(1, 8.5)
-    shop.paste(printed, "rerun|resolve")
+    assert (TWICE in printed, shop.settle(printed)) == (not idempotent, ["may_have_run"])
     assert shop.paid_until(1) == [0, 1, 1]
 
 
@@ -151,7 +162,8 @@ def test_a_missed_day_is_backfilled_instead_of_resolved():
     shop.go_to(1, 8)
     shop.cli("enable shop/pay --catch-up")
     shop.go_to(1, 8.5)
-    shop.paste(shop.cli("trigger shop/pay"))
+    shop.paste(printed := shop.cli("trigger shop/pay"))
+    shop.settle(printed)
     assert (shop.paid_until(1), shop.outstanding()) == ([0, 1], [])
 
 
@@ -171,19 +183,20 @@ def test_a_longer_period_is_resolved_only_if_no_other_date_has_an_occurrence(cro
     shop.go_to(day, 8)
     printed = shop.cli("trigger shop/pay")
     shop.paste(printed)
-    assert ("fencepost resolve" in printed, shop.paid_until(day)) == (is_resolved, paid)
+    assert (shop.settle(printed) == ["succeeded"], shop.paid_until(day)) == (is_resolved, paid)
 
 
 @pytest.mark.parametrize(("edit", "is_named"), [({"args": {"account": "7"}}, True), ({"timeout": 60}, False)])
-def test_a_resolution_is_preceded_by_edits_of_the_work_but_not_of_its_limits(edit, is_named):
+def test_a_manual_run_of_edited_work_is_no_proof_but_one_with_other_limits_is(edit, is_named):
     shop = Shop()
     shop.failing.add("pay")
     shop.go_to(0, 10)
     call = {"task": "pay", **edit}
     pay = {"namespace": "shop", "name": "pay", "cron": "0 9 * * *", "idempotent": False, "required": True}
     shop.client.apply({"schedules": [pay | {"call": call}]})
-    before, command, _ = shop.cli("trigger shop/pay").partition("fencepost resolve")
-    assert ("edited call.args, so check" in before, "edited" in before, bool(command)) == (is_named, is_named, True)
+    shop.cli("trigger shop/pay")
+    shop.go_to(0, 11)
+    assert [each.outstanding.verdict for each in shop.outstanding()] == ["may_have_run" if is_named else "succeeded"]
 
 
 def test_a_failure_keeps_its_date_after_a_change_of_zone():
@@ -228,15 +241,15 @@ def test_an_occurrence_of_another_date_is_not_skipped_for_a_manual_run():
     assert shop.paid_until(14) == [0, 9, 14]
 
 
-def test_the_rerun_of_yesterday_names_both_dates_and_its_warnings_lose_nothing():
+def test_the_rerun_of_yesterday_names_the_manual_run_and_its_warnings_lose_nothing():
     shop = Shop()
     shop.failing.add("pay")
     shop.go_to(1, 8)
-    (rerun,) = re.findall("`(fencepost rerun .*?)`", shop.cli("trigger shop/pay"))
+    (failed,) = shop.outstanding()
+    manual = shop.client.trigger("shop/pay")
     shop.go_to(1, 8.5)
-    printed = shop.cli(rerun)
-    assert "it may have done this work" in printed
-    assert f"local date {shop.date(1)}, so it replaces the work of {shop.date(0)} only if" in printed
+    printed = shop.cli(f"rerun {failed.run_id}")
+    assert manual.run_id in printed
     shop.paste(printed)
     shop.go_to(1, 8.75)
     assert sorted(shop.paid) == [0, 1]

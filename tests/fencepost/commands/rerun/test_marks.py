@@ -397,7 +397,7 @@ async def test_a_bulk_rerun_passes_over_changed_runs_and_counts_them():
     preview, result = await site.cli(f"{command} --dry-run"), await site.cli(command)
     assert (result.code, pending(site)) == (Exit.REFUSED, [untouched])
     for each in (preview, result):
-        assert f"left 2 runs, such as {changed[0]}: the command is out of date" in each.err
+        assert f"left 2 runs, such as {changed[0]}: the advice is out of date" in each.err
 
 
 async def test_a_bulk_rerun_of_manual_runs_does_not_outdate_itself_but_does_outdate_a_second_paste():
@@ -480,7 +480,7 @@ async def test_a_rerun_without_a_mark_still_runs_and_under_false_warns_of_its_ow
     await failed_again(site, command)
     line = f"{command.partition(' --as-of')[0]} --key {site.key()}"
     result = await do(site, line)
-    assert "it may have had effects" in result.out + result.err
+    assert "may have run, wholly or in part" in result.out + result.err
     assert site.work() == [("payout", 1)]
     assert "succeeded" not in str(await do(site, line)), "a retry does not warn of the attempt that it started"
 
@@ -490,5 +490,5 @@ async def test_a_marked_command_does_not_repeat_the_caution_that_it_was_printed_
     site, _ = await offered(verb)
     site.clock.now_ms += 2 * 86_400_000  # a manual run of the same period would need an override
     site.succeed(await trigger(site))
-    assert "manual run" in (await site.items())[0]["action"]["caution"]
+    assert "Manual run" in (await site.items())[0]["action"]["caution"]
     assert " may " not in str(await do(site, *await printed(site)))

@@ -25,7 +25,7 @@ def fail_next(site):
 def reruns_after_caution(shown):
     """Return the reruns in the caution's own paragraph, after checking that no other paragraph has one."""
     (paragraph,) = [each for each in shown.split("\n\n") if "--as-of" in each]
-    assert paragraph.startswith("Before you run it again")
+    assert paragraph.startswith("It may have run")
     return re.findall(r"fencepost (rerun [^`\n]* --as-of \w+)", paragraph)
 
 
@@ -44,8 +44,8 @@ def test_an_edit_gives_a_choice_and_a_resolution_ends_it(site):
     run_id = fail_next(site)
     site.deploy(file=[hourly("tick", "pay-again", idempotent=False)])
     shown = site.cli(f"show {run_id}")
-    assert ["--current" in each for each in reruns_after_caution(shown)] == [True, False]
-    assert "check which definition is right" in shown
+    assert ["--current" in each for each in reruns_after_caution(shown)] == [False]
+    assert "--current" in shown.partition("--as-of")[0]
     site.cli(f"resolve {run_id} --not-needed --because withdrawn")
     assert "--as-of" not in site.cli(f"show {run_id}")
 

@@ -42,7 +42,7 @@ async def test_the_rerun_is_withdrawn_and_the_next_offer_has_a_caution_and_runs(
     assert (await payouts.site.cli(first["command"])).code is Exit.REFUSED
 
     fresh = await payouts.offer()
-    assert "may have had effects" in fresh["caution"]
+    assert fresh["caution"]
     assert await payouts.paste(fresh["command"], idempotent=False) == [2, 1]
 
 

@@ -129,14 +129,15 @@ async def test_a_trigger_pays_the_day_early(billing):
     assert await billing.items() == []
 
 
-async def test_without_once_a_trigger_advises_resolving_the_failure(tmp_path):
+async def test_without_once_a_trigger_leads_to_the_failure_whose_work_it_has_done(tmp_path):
     billing = Billing(tmp_path)
     await billing.deploy(re.sub(r"(?m)^once = .*", "", SCHEDULE))
     failed = billing.fail(billing.due(1))
     billing.clock.now_ms += 2 * HOUR_MS
     (trigger,) = commands("Trigger")
-    assert f"fencepost resolve {failed} --done" in (await billing.paste(trigger)).out
+    assert "fencepost recover billing/payout" in (await billing.paste(trigger)).out
     assert billing.pay() == [None]
+    assert [(each["run_id"], each["verdict"]) for each in await billing.items()] == [(failed, "succeeded")]
 
 
 async def test_a_manual_run_of_the_next_day_is_a_caution(tmp_path):
@@ -146,8 +147,8 @@ async def test_a_manual_run_of_the_next_day_is_a_caution(tmp_path):
     billing.clock.now_ms += 20 * HOUR_MS
     await billing.paste(*commands("Trigger"))
     billing.pay()
-    (list_outstanding,) = commands("Cautions")
-    assert without_ids((await billing.paste(list_outstanding)).out).startswith(shown_output("Cautions"))
+    (list_outstanding,) = commands("Verdicts")
+    assert without_ids((await billing.paste(list_outstanding)).out).startswith(shown_output("Verdicts"))
 
 
 async def test_a_forced_run_settles_the_failure(billing):
@@ -157,7 +158,7 @@ async def test_a_forced_run_settles_the_failure(billing):
     await billing.paste(trigger, expected=Exit.REFUSED)
     await billing.paste(f"{trigger} --force --because unpaid")
     assert billing.pay() == [None]
-    (list_outstanding,) = commands("Cautions")
+    (list_outstanding,) = commands("Verdicts")
     assert "billing/payout" not in (await billing.paste(list_outstanding)).out
 
 

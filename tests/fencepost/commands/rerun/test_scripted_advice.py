@@ -90,7 +90,7 @@ async def test_after_an_edit_of_the_work_a_person_chooses_the_definition(batch, 
     texts = [page_text(each) for each in conditions if each.name == "outstanding"]
     texts += [(await site.cli(line)).out for line in ("status", f"show {run_id}")[: 1 + is_required]]
     for text in texts:
-        assert "edited since (command.argv, command.env)" in text
+        assert re.search(r"edited since \(command.argv, command.env\)|First check every reason", text)
         assert set(re.findall(RERUN, text)) == {new, old}
     assert (await site.cli(old if batch == "batch-1" else new)).code is Exit.DONE
     assert (site.work(), target_of(site, run_id).argv) == ([("payout", 1), ("receipt", 1)], ("payout", batch))
@@ -101,7 +101,7 @@ async def test_current_is_not_offered_if_it_would_be_refused():
     site.fail(site.due(1))
     await site.apply({key: value for key, value in schedule().items() if key != "command"} | {"call": {"task": "pay"}})
     (item,) = await site.items()
-    assert (command_of(item), "(command, call), but this run can only repeat" in item["note"]) == (None, True)
+    assert (command_of(item), item["reasons"][-1]["keys"]) == (None, ["command", "call"])
     (command,) = re.findall(RERUN, item["note"])
     assert (await site.cli(command)).code is Exit.DONE
 
@@ -126,7 +126,8 @@ async def test_a_backfill_has_a_caution_only_for_times_before_an_edit(is_renamed
     if is_renamed:
         await site.apply(paying("batch-2") | {"name": "wages", "renamed_from": "payout"})
     before, after = await site.items()
-    assert before["action"]["caution"].startswith("The schedule has been edited since (command.argv); check")
+    assert [(each["code"], each["keys"]) for each in before["action"]["reasons"]] == [("edited", ["command.argv"])]
+    assert (before["verdict"], bool(before["action"]["caution"])) == ("never_launched", True)
     assert (before["may_have_run"], after["action"]["caution"]) == (False, None)
     assert "edited since (command.argv)" in (await site.cli(f"{command_of(before)} --dry-run")).out
 
@@ -151,8 +152,11 @@ async def test_the_command_of_an_upstream_has_a_caution_after_an_edit_of_its_dep
     site.skip(1, 1, name="load")
     await site.apply(paying("batch-2", after="load", required=False))
     (item,) = await site.items()
-    assert item["action"]["caution"].startswith(
-        "Its success starts demo/payout, where the schedule has been edited since (command.argv)"
+    (edit,) = item["action"]["reasons"]
+    assert (edit["dependants"], edit["keys"], edit["text"] in item["action"]["caution"]) == (
+        ["demo/payout"],
+        ["command.argv"],
+        True,
     )
 
 

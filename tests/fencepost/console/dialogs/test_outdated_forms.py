@@ -63,7 +63,7 @@ async def test_the_answers_of_one_review_are_outdated_by_a_trigger_but_not_by_ea
         form = form_of(text) | confirmations(text) | {f"answer.{each}": "not_done" for each in not_done}
         work.succeed(await trigger(work))
         refused = await send(site, form)
-        assert (refused.count("out of date"), "A manual run succeeded" in refused, pending(work)) == (2, True, [])
+        assert (refused.count("out of date"), "succeeded at" in refused, pending(work)) == (2, True, [])
         assert not form_of(refused).keys() & confirmations(refused).keys(), "a new caution needs a new confirmation"
         form = form_of(refused) | confirmations(refused) | {f"answer.{done}": "done"}
         assert "3 of 3 runs settled" in await send(site, form)

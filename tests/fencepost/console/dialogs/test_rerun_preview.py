@@ -111,7 +111,7 @@ async def test_a_terminal_counts_the_errors_and_gives_the_caution_once():
     text = await on_terminal(mail.work, "rerun --namespace demo --dry-run")
     assert f"15 left out (needs --may-have-run): {BUSY}" in text
     assert f"1 left out (needs --may-have-run and --permanent): {BOUNCE}" in text
-    assert text.count("it may have had effects") == 1
+    assert text.count("may have run, wholly or in part") == 1
     (command,) = re.findall(r"fencepost rerun RUN --as-of \S+", text)
     await mail.work.cli(command.replace("RUN", re.search(r"job:mail-3 +1 +(\S+)", text)[1]))
     assert mail.deliver() == {"mail-3": 1}
@@ -137,8 +137,8 @@ async def test_a_pipe_keeps_its_output_and_a_command_for_each_run():
     printed = await mail.work.cli("rerun --namespace demo --dry-run")
     assert printed.out.strip() == "would rerun 0 runs"
     assert f"15 left out (needs --may-have-run): {BUSY}" in printed.err
-    assert printed.err.count("it may have had effects") == 1
-    assert printed.err.count("see caution 1; if its work was not done") == 15
+    assert printed.err.count("may have run, wholly or in part") == 1
+    assert printed.err.count("see caution 1 and caution 2; if its work was not done") == 15
     commands = re.findall(r"`(fencepost [^`]*)`", printed.err)
     assert [each.split()[2:3] for each in commands] == [[mail.runs[each]] for each in TEMPORARY]
 
@@ -152,7 +152,7 @@ async def test_the_offered_rerun_of_an_edited_schedule_mentions_its_current_defi
     await work.apply(schedule(idempotent=False, command={"argv": ["pay"]} | edit))
     line = f"rerun --namespace demo {option} --dry-run"
     if is_piped:
-        assert re.search(r"`fencepost rerun \S+ --current", (await work.cli(line)).err)
+        assert "--current" in (await work.cli(line)).err
     else:
         assert "add --current" in await on_terminal(work, line)
 
@@ -165,7 +165,7 @@ async def test_both_previews_begin_their_cautions_with_a_run_that_succeeded():
         await site.sign_in()
         dialog = words(await site.get(DIALOG))
     for text in (dialog, words(await on_terminal(work, "rerun --namespace demo --dry-run"))):
-        assert text.index("A manual run succeeded") < text.index("it may have had effects")
+        assert text.index("Manual run") < text.index("Attempt 1")
         assert paid[-8:] in text
 
 
@@ -198,7 +198,7 @@ async def test_only_the_ticked_choices_are_rerun(choices, sent, monkeypatch):
         assert f"1 left out {BOUNCE}" in words(dialog)
         assert (dialog.count('type="checkbox"'), " checked" in dialog, "--" in dialog) == (2, False, False)
         busy, bounce = map(words, dialog.partition('id="choices"')[2].split("<li>")[1:])
-        assert ("it may have had effects" in busy, "A retry was ruled out" in busy) == (True, False)
+        assert ("may have run, wholly or in part" in busy, "A retry was ruled out" in busy) == (True, False)
         assert "A retry was ruled out" in bounce
         await confirm(site, await tick(site, dialog, *choices), typed_count=str(len(sent)))
     assert mail.deliver() == dict.fromkeys(sent, 1)
@@ -344,7 +344,7 @@ async def test_a_viewer_gets_the_caution_of_each_job_but_not_its_error():
     mail = await outage()
     async with serve(mail.work) as site:
         await site.sign_in(VIEWER)
-        assert "it may have had effects" in await site.get(f"runs/{mail.runs['mail-0']}")
+        assert "may have run, wholly or in part" in await site.get(f"runs/{mail.runs['mail-0']}")
         assert "SMTP" not in await site.get(DIALOG)
 
 

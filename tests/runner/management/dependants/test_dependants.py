@@ -111,7 +111,7 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
     (redefined,) = await why(owner, "report", "01:00", "01:00")
     at = "2026-01-01T01:00:00Z"
     again = f"`fencepost backfill demo/report --from {at} --to {at} --include-skipped --as-of g1r6` would run it"
-    caution = f"the schedule's times changed at {at}; a run at another time may have done this work"
+    caution = f"it may have run, wholly or in part, and a rerun starts from the top. The schedule's times changed, as recorded at {at}"
     assert redefined == (
         "redefined",
         f"it waited for run {one} of demo/tick when the schedule was edited; {caution}; {again}",

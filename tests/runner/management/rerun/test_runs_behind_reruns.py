@@ -104,7 +104,7 @@ async def test_the_attestation_of_a_rerun_lists_only_the_skips_since_it_started(
     site.advance(4, 5)
     reply = await attest(site, rerun)
     (skipped,) = reply["skipped"]
-    assert skipped.pop("action")["caution"].startswith("An overlapping run stopped without a result")
+    assert skipped.pop("action")["reasons"][0]["kind"] == "overlapping"
     assert skipped == {"schedule": "demo/tick", "from": at(4), "to": at(5), "count": 2}
 
 

@@ -71,7 +71,7 @@ def test_the_dry_run_the_command_and_its_retry_warn_of_an_unknown_outcome():
         for dry_run in (True, False, False):
             _, reply = await cluster.post("/v1/backfill", body | {"dry_run": dry_run}, key)
             warning, caution = reply["warnings"]
-            assert caution.startswith("the cluster was restored at")
+            assert "The cluster was restored" in caution
             assert warning.startswith("1 occurrence may already have run and succeeded")
             assert ("is unknown" in warning, reply["may_have_run"]) == (True, 1)
         assert "warnings" not in await backfill(cluster, claim, force=True), "it has a run now"
