@@ -61,8 +61,8 @@ def run_groups(folder: Path, rounds: int, systems: Systems, jobs: int) -> None:
 
 def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submission]) -> None:
     """Tune the peers, then print the rates and ratios for each way to submit."""
-    folders = (folder / f"submit-to-result{n}" for n in count())
     groups = submissions[0].groups
+    folders = (folder / f"{'group-locks' if groups else 'submit-to-result'}{n}" for n in count())
     queues: dict[str, StartQueue] = {
         f"Fencepost, {build.title}": partial(_running, folders, build, systems.slots, has_groups=bool(groups))
         for build in systems.builds
