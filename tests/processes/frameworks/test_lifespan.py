@@ -234,7 +234,7 @@ def test_tasks_share_a_playwright_browser(app, submit, site, shared_by):
         assert "returned '42'" in fencepost(app, f"show shop/{number}")
     worker.terminate()
     assert worker.wait(HANG_S) == 0
-    printed = app.log.read_text().splitlines()
+    printed = [line.rpartition("] ")[2] for line in app.log.read_text().splitlines()]  # without a task's label
     assert (printed.count("launched"), printed.count("closed")) == (1, shared_by == "lifespan")
 
 
