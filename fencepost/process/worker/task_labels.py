@@ -18,7 +18,7 @@ def current_label() -> str | None:
 
 def label_standard_streams() -> None:
     """Label what `print` and logging handlers write, including the handler that `logging` falls back to."""
-    for stream in {sys.stdout, sys.stderr, getattr(logging.lastResort, "stream", None)} - {None}:
+    for stream in filter(None, {sys.stdout, sys.stderr, getattr(logging.lastResort, "stream", None)}):
         label_lines(stream)
 
 
