@@ -87,17 +87,19 @@ class JobUnsuccessful(ClientError):
     """The job finished without a confirmed success, so it has no result. It may still have had its effect.
 
     Attributes:
-        job: its status, with the `state`, `error` and any `resolution`.
+        job: its `JobStatus`, with the `state`, `error` and any `resolution`.
     """
 
-    job: JobStatus
+    if TYPE_CHECKING:
+        job: JobStatus
 
 
 class ResultUnavailable(ClientError):
     """The job succeeded, so do not repeat it, but its return value was not stored or cannot be read. See its `code`.
 
     Attributes:
-        job: its status.
+        job: its `JobStatus`.
     """
 
-    job: JobStatus
+    if TYPE_CHECKING:
+        job: JobStatus

@@ -3,11 +3,13 @@
 import runpy
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 import fencepost
+from fencepost.cluster.snapshot import image
 from tests.support.processes import HANG_S, ROOT, Cluster, running_cluster, wait_for
 
 pytestmark = pytest.mark.processes
@@ -56,4 +58,8 @@ def test_a_result_survives_a_crash_before_its_report_and_a_failover(tmp_path, sh
         assert cluster.json("job", "show", "shop/plain")["result"]["value"] == {"total": "31337.50"}
         for command in (("job", "show"), ("show",)):
             assert '{"total": "31337.50"}' in cluster.cli(*command, "shop/isolated").stdout
+        backup = Path(cluster.json("backup", "--into", str(tmp_path / "backups"))["file"])
+        with backup.open("rb") as file, closing(sqlite3.connect(":memory:")) as db:
+            image.load(file, db)
+            assert db.execute("SELECT value FROM job_results").fetchall() == [(b'{"total":"31337.50"}',)] * 2
         assert not [log for log in tmp_path.glob("*.log") if "31337.5" in log.read_text()]
