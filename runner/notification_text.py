@@ -86,7 +86,7 @@ _WILL_RETRY: Final = (
 _OBSTACLES: Final = {
     "pool": "no available worker serves pool {}",
     "kind": "no worker runs {} targets",
-    "task": "no worker has the task {}",
+    "task": "no worker is able to run the task {}",
     "arguments": "no worker accepts the arguments of task {}",
     "user": "no worker allows the user {}",
     "version": "the workers are too old for a field of {} targets",

@@ -294,6 +294,11 @@ class ScheduleSpec(Struct, frozen=True):
         return self.required is UNSET and self.required_by_default is True
 
     @property
+    def has_reminders(self) -> bool:
+        """Whether an open alert about its required work is sent again daily."""
+        return not self.is_required_by_default or self.once is not UNSET
+
+    @property
     def excuses_waits(self) -> bool:
         """Whether a wait behind Active runs does not use up its catch-up window; see `owner.excused_waits`."""
         return self.catch_up.is_default is True and self.is_required

@@ -15,6 +15,7 @@ from bench.support.figures import MS
 from bench.support.processes import Failed
 from bench.support.rounds import Comparison, alternate, at_most, print_comparisons
 from fencepost.cluster.storage.sqlite import open_writer
+from fencepost.models.common import MAX_LISTED
 from fencepost.models.definitions import ScheduleBody
 from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.apply.runs.expired import MAX_PASSED_OVER, expired_history
@@ -22,17 +23,16 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_outstanding
 from fencepost.runner.checkpoint.tables.runs.selection import Selection
 from fencepost.runner.management.advice.outstanding.outstanding_items import (
-    MAX_ITEMS,
     describe,
-    group_forms,
     without_polls,
 )
+from fencepost.runner.management.api.status.outstanding_work import MAX_ITEMS, group_form
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -84,7 +84,7 @@ def fill(db: sqlite3.Connection, runs: int) -> tuple[int, int]:
         _finish(driver, run_id, succeeded=False)
     sizes = (scheduled_bytes - empty_bytes) // half, (_used_bytes(db) - scheduled_bytes) // half
     _finish(driver, _plan_next(driver), succeeded=True)
-    if (counts := outstanding_rows.count_by_namespace(db, None)) != {"bench": 2 * half}:
+    if (counts := _counts(db)) != {"bench": 2 * half}:
         raise Failed(f"{counts} are outstanding instead of {2 * half}")
     return sizes
 
@@ -127,7 +127,12 @@ def _status_items(db: sqlite3.Connection) -> object:
 
 
 def _groups(db: sqlite3.Connection) -> object:
-    return list(group_forms(db, outstanding_rows.groups(db, None), START_MS, without_polls, VERSION, {}))
+    groups, _ = slices.complete(db, outstanding_rows.scan_groups(None, MAX_LISTED))
+    return [group_form(db, each, *newest, START_MS) for each in groups if (newest := outstanding_rows.newest(db, each))]
+
+
+def _counts(db: sqlite3.Connection) -> dict[str, int]:
+    return slices.complete(db, outstanding_rows.scan_groups(None, 0))[1]
 
 
 def _first_page(db: sqlite3.Connection) -> object:
@@ -150,7 +155,7 @@ def _retention_scan(db: sqlite3.Connection) -> object:
 READS: Final[Mapping[str, Callable[[sqlite3.Connection], object]]] = {
     "The oldest items in `status`": _status_items,
     "The groups of `status` and the condition monitor": _groups,
-    "The metric": lambda db: outstanding_rows.count_by_namespace(db, None),
+    "The metric": _counts,
     "The first page of `runs --outstanding`": _first_page,
     "A retention scan": _retention_scan,
 }

@@ -6455,6 +6455,7 @@ components:
       - is_symptom
       - key
       - caused_by
+      - is_pending
       properties:
         name:
           description: a stable name from `fencepost docs reference/conditions`. Later releases may add names.
@@ -6495,6 +6496,9 @@ components:
           type:
           - string
           - 'null'
+        is_pending:
+          description: it calls for no page yet, for example because the schedule's next run may succeed.
+          type: boolean
     ConsoleForm:
       description: A console that should serve applications, as the responding voter last found it.
       type: object
@@ -8230,6 +8234,7 @@ components:
       - state
       - worker
       - is_by_default
+      - has_reminders
       properties:
         namespace:
           type: string
@@ -8289,6 +8294,87 @@ components:
         is_by_default:
           description: they are one-off jobs that are required only by default.
           type: boolean
+        has_reminders:
+          description: false if the work is required only by default, and has no `once`.
+          type: boolean
+    LatestRunForm:
+      description: The latest unsuccessful run of a schedule or task.
+      type: object
+      properties:
+        run_id:
+          description: null if the problem has no run.
+          type:
+          - string
+          - 'null'
+        state:
+          type:
+          - string
+          - 'null'
+        reason:
+          type:
+          - string
+          - 'null'
+        ended_at:
+          type:
+          - string
+          - 'null'
+        exit_code:
+          type:
+          - integer
+          - 'null'
+        http_status:
+          type:
+          - integer
+          - 'null'
+        exception:
+          description: the class that its task raised, without its module.
+          type:
+          - string
+          - 'null'
+        worker:
+          type:
+          - string
+          - 'null'
+        stop_cause:
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
+            null if that is not known.'
+          type:
+          - string
+          - 'null'
+        never_launched:
+          description: the ledger of its lost worker shows that it never launched.
+          type: boolean
+        failed_later:
+          description: its last attempt failed, after an earlier one was lost.
+          type: boolean
+        rerun_withdrawn:
+          description: its latest rerun was withdrawn before it started.
+          type: boolean
+        is_under_review:
+          description: it was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
+        is_outstanding:
+          description: its occurrence is outstanding.
+          type: boolean
+        blocks_group:
+          description: its outcome is unknown, and no other work of its group can start until that is confirmed.
+          type: boolean
+      required:
+      - run_id
+      - state
+      - reason
+      - ended_at
+      - exit_code
+      - http_status
+      - exception
+      - worker
+      - stop_cause
+      - never_launched
+      - failed_later
+      - rerun_withdrawn
+      - is_under_review
+      - is_outstanding
+      - blocks_group
     Launch:
       title: Launch
       description: Whether an occurrence was launched.
@@ -8936,7 +9022,9 @@ components:
       - worker
       - is_under_review
       - is_by_default
+      - has_reminders
       - since
+      - run
       properties:
         namespace:
           type: string
@@ -8986,11 +9074,19 @@ components:
         is_by_default:
           description: they are one-off jobs that are required only by default.
           type: boolean
+        has_reminders:
+          description: false if the work is required only by default, and has no `once`.
+          type: boolean
         since:
-          description: when the oldest outstanding work of its schedule or task was due.
+          description: when the first of them became outstanding; null if that is no longer on record.
           type:
           - string
           - 'null'
+        run:
+          description: how `latest` ended; null for a range.
+          anyOf:
+          - $ref: '#/components/schemas/LatestRunForm'
+          - type: 'null'
     OwnerView:
       description: One voter's view of who owns the checkpoint.
       type: object
@@ -10504,6 +10600,7 @@ components:
       - exception
       - error
       - ended_at
+      - since
       properties:
         namespace:
           type: string
@@ -10523,7 +10620,7 @@ components:
           description: counting stopped at `count`.
           type: boolean
         keeps_failing:
-          description: the jobs meet the condition `retries_failing`.
+          description: at least 10 of the jobs have been failing for 5 minutes, and none has succeeded in that time.
           type: boolean
         run_id:
           description: the run with the latest error, which the remaining fields describe.
@@ -10547,6 +10644,11 @@ components:
           - string
           - 'null'
         ended_at:
+          type:
+          - string
+          - 'null'
+        since:
+          description: when the first of them failed.
           type:
           - string
           - 'null'
@@ -11940,6 +12042,7 @@ components:
       - task_helpers
       - failing_tasks
       - unsuccessful_jobs
+      - unlisted_jobs
       - retrying
       - failing_workers
       - outstanding
@@ -12199,15 +12302,20 @@ components:
           items:
             $ref: '#/components/schemas/TaskHelpersForm'
         failing_tasks:
+          description: long lists are truncated.
           type: array
           items:
             $ref: '#/components/schemas/FailingTaskForm'
         unsuccessful_jobs:
+          description: of the first tasks, beginning with those that page.
           type: array
           items:
             $ref: '#/components/schemas/UnsuccessfulJobsForm'
+        unlisted_jobs:
+          description: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding.
+          type: integer
         retrying:
-          description: work that is being retried after an error; many schedules are truncated.
+          description: work that is being retried after an error; long lists are truncated.
           type: array
           items:
             $ref: '#/components/schemas/RetryingForm'
@@ -12705,35 +12813,97 @@ components:
           description: present if `shift` makes that occurrence due at this time instead.
           type: string
     TroubledForm:
-      description: An unhealthy schedule (`NAMESPACE/NAME`).
+      description: An unhealthy schedule (`NAMESPACE/NAME`), and the run that shows its problem.
       type: object
       required:
+      - run_id
+      - state
+      - reason
+      - ended_at
+      - exit_code
+      - http_status
+      - exception
+      - worker
+      - stop_cause
+      - never_launched
+      - failed_later
+      - rerun_withdrawn
+      - is_under_review
+      - is_outstanding
+      - blocks_group
       - name
       - by
       - task
       - problem
       - may_heal
       - schedule_id
-      - run_id
-      - state
-      - reason
-      - exit_code
-      - http_status
-      - worker
       - last_success
       - kind
       - pool
       - user
       - endpoint
-      - exception
-      - never_launched
-      - is_outstanding
       - is_restored
-      - ended_at
-      - stop_cause
-      - failed_later
-      - rerun_withdrawn
+      - failures
+      - since
       properties:
+        run_id:
+          description: null if the problem has no run.
+          type:
+          - string
+          - 'null'
+        state:
+          type:
+          - string
+          - 'null'
+        reason:
+          type:
+          - string
+          - 'null'
+        ended_at:
+          type:
+          - string
+          - 'null'
+        exit_code:
+          type:
+          - integer
+          - 'null'
+        http_status:
+          type:
+          - integer
+          - 'null'
+        exception:
+          description: the class that its task raised, without its module.
+          type:
+          - string
+          - 'null'
+        worker:
+          type:
+          - string
+          - 'null'
+        stop_cause:
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
+            null if that is not known.'
+          type:
+          - string
+          - 'null'
+        never_launched:
+          description: the ledger of its lost worker shows that it never launched.
+          type: boolean
+        failed_later:
+          description: its last attempt failed, after an earlier one was lost.
+          type: boolean
+        rerun_withdrawn:
+          description: its latest rerun was withdrawn before it started.
+          type: boolean
+        is_under_review:
+          description: it was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
+        is_outstanding:
+          description: its occurrence is outstanding.
+          type: boolean
+        blocks_group:
+          description: its outcome is unknown, and no other work of its group can start until that is confirmed.
+          type: boolean
         name:
           type: string
         by:
@@ -12756,31 +12926,6 @@ components:
           type:
           - string
           - 'null'
-        run_id:
-          description: the run that shows the problem, which the fields from `state` to `worker` describe.
-          type:
-          - string
-          - 'null'
-        state:
-          type:
-          - string
-          - 'null'
-        reason:
-          type:
-          - string
-          - 'null'
-        exit_code:
-          type:
-          - integer
-          - 'null'
-        http_status:
-          type:
-          - integer
-          - 'null'
-        worker:
-          type:
-          - string
-          - 'null'
         last_success:
           type:
           - string
@@ -12798,37 +12943,17 @@ components:
           type:
           - string
           - 'null'
-        exception:
-          description: the class that the run's task raised, without its module.
-          type:
-          - string
-          - 'null'
-        never_launched:
-          description: the ledger of its lost worker shows that the run never launched.
-          type: boolean
-        is_outstanding:
-          description: the occurrence that shows the problem is outstanding.
-          type: boolean
         is_restored:
           description: the problem is a run that a restore left without a result.
           type: boolean
-        ended_at:
-          description: of the run, which the remaining fields describe too.
+        failures:
+          description: its runs that failed or were interrupted since its last success, counted up to 100.
+          type: integer
+        since:
+          description: when the first of its unsuccessful runs finished.
           type:
           - string
           - 'null'
-        stop_cause:
-          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
-            null if that is not known.'
-          type:
-          - string
-          - 'null'
-        failed_later:
-          description: its last attempt failed, after an earlier one was lost.
-          type: boolean
-        rerun_withdrawn:
-          description: its latest rerun was withdrawn before it started.
-          type: boolean
     UnappliedForm:
       description: The schedules of a namespace that workers' code declares, and that nobody has ever applied.
       type: object
@@ -13028,7 +13153,10 @@ components:
       - run_id
       - claimed_at
       - worker
+      - pool
+      - blocked_groups
       - is_by_default
+      - has_reminders
       properties:
         namespace:
           type: string
@@ -13046,8 +13174,19 @@ components:
         worker:
           description: its worker; empty if a restore lost that.
           type: string
+        pool:
+          description: of that run.
+          type:
+          - string
+          - 'null'
+        blocked_groups:
+          description: how many groups have no free slot, and one that these runs hold.
+          type: integer
         is_by_default:
           description: they are one-off jobs that are required only by default.
+          type: boolean
+        has_reminders:
+          description: false if the work is required only by default, and has no `once`.
           type: boolean
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
@@ -13082,6 +13221,8 @@ components:
       - worker_pods
       - restored
       - since
+      - blocked_schedules
+      - blocked_groups
       properties:
         host:
           type:
@@ -13129,56 +13270,55 @@ components:
           type:
           - string
           - 'null'
+        blocked_schedules:
+          description: the first of the schedules in which no later run starts until these are confirmed.
+          type: array
+          items:
+            type: string
+        blocked_groups:
+          description: how many groups have no free slot, and one that these hold.
+          type: integer
     UnsuccessfulJobsForm:
-      description: The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
+      description: The one-off jobs of a task that had one outcome in the last 24 hours and were not rerun, and
+        the latest of them.
       type: object
       required:
+      - run_id
+      - state
+      - reason
+      - ended_at
+      - exit_code
+      - http_status
+      - exception
+      - worker
+      - stop_cause
+      - never_launched
+      - failed_later
+      - rerun_withdrawn
+      - is_under_review
+      - is_outstanding
+      - blocks_group
       - namespace
       - task
       - outcome
       - count
-      - run_id
-      - state
-      - ended_at
-      - reason
-      - exit_code
-      - http_status
-      - worker
       - has_more
+      - since
       - last_success
-      - exception
-      - never_launched
-      - is_under_review
-      - is_outstanding
-      - needs_single_rerun
-      - only_postponed
       - is_by_default
       - restored
       - job_id
-      - stop_cause
-      - failed_later
-      - rerun_withdrawn
       properties:
-        namespace:
-          type: string
-        task:
-          description: its name; `endpoint:NAME` for webhook jobs.
-          type: string
-        outcome:
-          description: '`failed`, `expired` or `interrupted`.'
-          type: string
-        count:
-          type: integer
         run_id:
-          description: the latest of them, which the fields from `state` to `worker` describe.
+          description: null if the problem has no run.
           type: string
         state:
           type: string
-        ended_at:
+        reason:
           type:
           - string
           - 'null'
-        reason:
+        ended_at:
           type:
           - string
           - 'null'
@@ -13190,46 +13330,12 @@ components:
           type:
           - integer
           - 'null'
-        worker:
-          type:
-          - string
-          - 'null'
-        has_more:
-          description: counting stopped at `count`.
-          type: boolean
-        last_success:
-          description: when a retained job of the task last succeeded.
-          type:
-          - string
-          - 'null'
         exception:
-          description: the class that the latest raised, without its module.
+          description: the class that its task raised, without its module.
           type:
           - string
           - 'null'
-        never_launched:
-          description: the ledger of its lost worker shows that the latest never launched.
-          type: boolean
-        is_under_review:
-          description: the latest was attested in the last 15 minutes, so notifications wait for the attester.
-          type: boolean
-        is_outstanding:
-          description: the latest is outstanding.
-          type: boolean
-        needs_single_rerun:
-          description: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
-          type: boolean
-        only_postponed:
-          description: every launch of the latest raised `RetryLater`.
-          type: boolean
-        is_by_default:
-          description: the latest is required only by default.
-          type: boolean
-        restored:
-          description: how many of `count` a restore left without a result. They may never have started.
-          type: integer
-        job_id:
-          description: of the latest, which the remaining fields describe too.
+        worker:
           type:
           - string
           - 'null'
@@ -13239,12 +13345,58 @@ components:
           type:
           - string
           - 'null'
+        never_launched:
+          description: the ledger of its lost worker shows that it never launched.
+          type: boolean
         failed_later:
           description: its last attempt failed, after an earlier one was lost.
           type: boolean
         rerun_withdrawn:
           description: its latest rerun was withdrawn before it started.
           type: boolean
+        is_under_review:
+          description: it was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
+        is_outstanding:
+          description: its occurrence is outstanding.
+          type: boolean
+        blocks_group:
+          description: its outcome is unknown, and no other work of its group can start until that is confirmed.
+          type: boolean
+        namespace:
+          type: string
+        task:
+          description: its name; `endpoint:NAME` for webhook jobs.
+          type: string
+        outcome:
+          description: '`failed`, `expired` or `interrupted`.'
+          type: string
+        count:
+          type: integer
+        has_more:
+          description: counting stopped at `count`.
+          type: boolean
+        since:
+          description: when the first of them finished.
+          type:
+          - string
+          - 'null'
+        last_success:
+          description: when a retained job of the task last succeeded.
+          type:
+          - string
+          - 'null'
+        is_by_default:
+          description: the latest is required only by default.
+          type: boolean
+        restored:
+          description: how many of `count` a restore left without a result. They may never have started.
+          type: integer
+        job_id:
+          description: of the latest.
+          type:
+          - string
+          - 'null'
     UntrackedPodForm:
       description: A job's pod whose attempt the cluster has no record of.
       type: object

@@ -286,29 +286,19 @@ tests:
               description: >-
                 `fencepost why billing/close` shows the outcome of each occurrence and suggests a fix.
 
-  - name: A schedule has failed, and nothing of it has succeeded since.
+  - name: One schedule keeps failing, one may yet succeed, and a job that is not required was interrupted.
     interval: 15s
     input_series:
       - *owner
-      - {series: 'fencepost_schedule_troubled{job="fencepost", instance="a", namespace="billing", schedule="close", by="failed"}', values: '1x100'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", namespace="billing", symptom="false", condition="failing", severity="warning", subject="close", pending="false"}', values: '1x100'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", namespace="billing", symptom="false", condition="failing", severity="warning", subject="sync", pending="true"}', values: '1x100'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", namespace="billing", symptom="false", condition="outstanding", severity="critical", subject="export", pending="false"}', values: '1x100'}
     promql_expr_test:
-      - expr: count by (alertname, schedule) (ALERTS{alertstate="firing"})
-        eval_time: 20m
-        exp_samples: [{labels: '{alertname="FencepostScheduleInTrouble", schedule="close"}', value: 1}]
-
-  - name: A hung run blocks one schedule, and another has not succeeded since its Unknown run was attested.
-    interval: 15s
-    input_series:
-      - *owner
-      - {series: 'fencepost_schedule_stalled{job="fencepost", instance="a", namespace="billing", schedule="sync", by="blocked"}', values: '1x100'}
-      - {series: 'fencepost_schedule_troubled{job="fencepost", instance="a", namespace="billing", schedule="close", by="unknown"}', values: '1x100'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
-      - expr: count by (alertname, schedule) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, subject) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
-          - {labels: '{alertname="FencepostScheduleStalled", schedule="sync"}', value: 1}
-          - {labels: '{alertname="FencepostScheduleInTrouble", schedule="close"}', value: 1}
+          - {labels: '{alertname="FencepostCondition", subject="close"}', value: 1}
+          - {labels: '{alertname="FencepostOutstandingWork"}', value: 1}
 
   - name: Two nights without a backup. One voter has not applied the newest yet; then there is one.
     interval: 1m

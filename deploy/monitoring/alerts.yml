@@ -24,11 +24,11 @@ groups:
             If the voters are healthy, Prometheus cannot reach them: check its targets.
 
       - alert: FencepostCondition
-        # Every condition without an alert of its own, including those that stop notifications, such as `no_workers`.
+        # Every condition without an alert of its own: `failing`, and those that stop notifications, such as `no_workers`.
         expr: >-
           max by (cluster, job, condition, severity, namespace, exported_namespace, subject) (
-          max_over_time(fencepost_condition{symptom="false", severity!="info",
-          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|outstanding|late|unhealthy_schedules|endpoint|backup_old|frozen"}[1m])
+          max_over_time(fencepost_condition{symptom="false", pending!="true", severity!="info",
+          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|outstanding|late|endpoint|backup_old|frozen"}[1m])
           and on (cluster, job, instance) max_over_time(fencepost_owner[1m]) == 1) > 0
         for: 5m
         annotations:
@@ -149,14 +149,16 @@ groups:
             If the host is lost: `fencepost docs recovery`. If the worker was decommissioned, run `fencepost drain {{ $labels.worker }}` or revoke its credential to clear this alert.
 
       - alert: FencepostOutstandingWork
-        expr: max by (cluster, job, namespace, exported_namespace) (fencepost_outstanding_occurrences) > 0
+        expr: >-
+          max by (cluster, job, namespace, exported_namespace) (fencepost_outstanding_occurrences) > 0
+          or max by (cluster, job, namespace, exported_namespace) (fencepost_condition{condition="outstanding"}) > 0
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} occurrences of required work are outstanding in {{ or $labels.exported_namespace $labels.namespace }}."
+          summary: "{{ $value }} runs need a decision in {{ or $labels.exported_namespace $labels.namespace }}."
           description: >-
-            They stay so until each succeeds or is resolved. `fencepost runs --outstanding` says how to run or resolve them.
+            Nothing retries this work. Run `fencepost recover`.
 
       - alert: FencepostLateWork
         expr: max by (cluster, job, namespace, exported_namespace) (fencepost_late_occurrences) > 0
@@ -169,7 +171,9 @@ groups:
             They are unfinished after their `required_within`. `fencepost status` shows what they wait for.
 
       - alert: FencepostUnknownRun
-        expr: max by (cluster, job) (fencepost_unresolved_attempts) > 0
+        expr: >-
+          max by (cluster, job) (fencepost_unresolved_attempts) > 0
+          or max by (cluster, job) (fencepost_condition{condition="unresolved"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -177,7 +181,7 @@ groups:
           summary: The outcome of {{ $value }} attempts is unknown. Their schedules may be blocked until they are resolved.
           description: >-
             These runs are not retried while they are Unknown, so take time to investigate.
-            `fencepost unknown` lists them. Restart their workers first; if any is still listed a minute later, follow `fencepost docs recovery`.
+            Restart their workers if they are down, and run `fencepost recover`.
 
       - alert: FencepostScheduleOverdue
         expr: time() - max by (cluster, job, namespace, exported_namespace, schedule) (fencepost_schedule_success_expected_by_timestamp_seconds) > 0
@@ -188,28 +192,6 @@ groups:
           summary: "{{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }} should have succeeded {{ $value | humanizeDuration }} ago."
           description: >-
             `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the outcome of each occurrence and suggests a fix.
-
-      - alert: FencepostScheduleInTrouble
-        expr: max by (cluster, job, namespace, exported_namespace, schedule, by) (fencepost_schedule_troubled{by=~"failed|missed|unknown"}) == 1
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}: {{ $labels.by }}, and no success since."
-          description: >-
-            `fencepost logs {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the last run's output, and
-            `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
-            A run that failed or was interrupted may have done its work, so check its effects first. Once the cause is fixed: `fencepost trigger {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
-
-      - alert: FencepostScheduleStalled
-        expr: max by (cluster, job, namespace, exported_namespace, schedule) (max_over_time(fencepost_schedule_stalled[1m])) == 1
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }} is blocked by an earlier run, or falls behind."
-          description: >-
-            `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` names the run that its occurrences wait for.
 
       - alert: FencepostEndpointUnhealthy
         expr: max by (cluster, job, endpoint, exported_endpoint) (fencepost_endpoint_unhealthy) == 1

@@ -11,7 +11,8 @@ from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.text import status_text
 from fencepost.client import api
-from fencepost.conditions import find_conditions
+from fencepost.conditions import find_conditions, restored
+from fencepost.conditions.definition import Condition
 from fencepost.errors import Exit, Failure
 
 
@@ -23,17 +24,23 @@ def register(commands: Commands) -> None:
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
-    result, unfinished = shell.client.full_status(), None
+    result, has_decisions = shell.client.full_status(), False
     if (status := result.value_or_none) is not None:
-        forms = [each.form() for each in find_conditions(status)]  # a follower lacks the owner's fields
-        result = replace(result, json=result.json | {"conditions": to_builtins(forms)})
+        conditions = find_conditions(status)  # a follower lacks the owner's fields
+        result = replace(result, json=result.json | {"conditions": to_builtins([each.form() for each in conditions])})
         if (call := api.owner_advice(status)) is not None:
             with suppress(Failure):  # the follower's own items say what it cannot know
                 items = [row["outstanding"] for row in shell.client.read(call).json if "outstanding" in row]
                 result = replace(result, json=result.json | {"outstanding": items})
         if status.outstanding and status.workers is not None:  # otherwise the owner has just failed to answer
             with suppress(Failure):
-                counted = shell.client.read(api.unfinished())
-                result, unfinished = replace(result, json=result.json | {"unfinished": counted.json}), counted.value
-    page = partial(status_text.status, unfinished=unfinished, recovery_config=shell.recovery_config())
+                result = replace(result, json=result.json | {"unfinished": shell.client.read(api.unfinished()).json})
+        if status.workers is not None and not arguments.json and not _reports_decisions(conditions):
+            with suppress(Failure):
+                has_decisions = bool(shell.client.read(api.decisions(limit=1, brief=True)).value)
+    page = partial(status_text.status, recovery_config=shell.recovery_config(), has_decisions=has_decisions)
     return shell.show(arguments, result, page)
+
+
+def _reports_decisions(conditions: list[Condition]) -> bool:
+    return any(each.finding.awaits_decision or each.problem == restored.PROBLEM for each in conditions)

@@ -11,40 +11,26 @@ from msgspec.structs import replace
 
 from fencepost.conditions import (
     consoles,
-    failed_work,
+    failing,
     history,
     kubernetes,
     late,
     outstanding,
+    pauses,
     pods,
-    resolutions,
-    restored,
-    retrying,
+    unconfirmed,
     voters,
     work,
     workers,
 )
-from fencepost.conditions.definition import Condition, ConditionType, Finding
+from fencepost.conditions.definition import Condition, ConditionType
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import ConditionKey
-from fencepost.models.wording import MAX_NAMED, abbreviate
+from fencepost.models.wording import abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {
     each.name: each
-    for module in (
-        history,
-        voters,
-        consoles,
-        workers,
-        pods,
-        restored,
-        work,
-        resolutions,
-        outstanding,
-        late,
-        failed_work,
-        retrying,
-    )
+    for module in (history, voters, consoles, workers, pods, work, unconfirmed, outstanding, late, failing, pauses)
     for each in module.catalog.types
 }
 """By name, in the order in which they are shown."""
@@ -55,19 +41,15 @@ _KUBERNETES_TYPES: Final = TYPES | {
 
 def find_conditions(status: StatusForm) -> list[Condition]:
     """Return the conditions that a status shows. Those of workers, clocks and load need the owner's fields."""
-    found = [Condition(each, finding) for each in _types_for(status).values() for finding in each.detect(status)]
+    types = _KUBERNETES_TYPES if status.in_kubernetes else TYPES
+    found = [Condition(each, finding) for each in types.values() for finding in each.detect(status)]
     present = {each.key for each in found}
     return [_with_cause(each, present) for each in found]
 
 
-def find_of_type(name: str, status: StatusForm, present: Container[ConditionKey]) -> list[Condition]:
-    """Return the conditions of one type, with their causes among `present`."""
-    kind = _types_for(status)[name]
-    return [_with_cause(Condition(kind, finding), present) for finding in kind.detect(status)]
-
-
-def _types_for(status: StatusForm) -> dict[str, ConditionType]:
-    return _KUBERNETES_TYPES if status.in_kubernetes else TYPES
+def find_of_type(name: str, status: StatusForm) -> list[Condition]:
+    """Return the conditions of one type, without their causes."""
+    return [Condition(TYPES[name], finding) for finding in TYPES[name].detect(status)]
 
 
 def _with_cause(condition: Condition, present: Container[ConditionKey]) -> Condition:
@@ -77,21 +59,16 @@ def _with_cause(condition: Condition, present: Container[ConditionKey]) -> Condi
 
 def needing_action(status: StatusForm) -> list[Condition]:
     """Return the conditions that are more than information."""
-    return [each for each in find_conditions(status) if each.type.severity != "info"]
+    return [each for each in find_conditions(status) if each.severity != "info"]
 
 
-def summarize(conditions: Iterable[Condition], limit: int = MAX_NAMED) -> list[tuple[ConditionType, str]]:
-    """Return messages for people: those that differ only in a label are merged, and each type gets `limit`."""
-    by_type: dict[ConditionType, dict[tuple[str, str | None], list[Finding]]] = {}
+def summarize(conditions: Iterable[Condition]) -> list[Condition]:
+    """Merge the conditions that differ only in their labels."""
+    groups: dict[tuple[str, str, str], list[Condition]] = {}
     for each in conditions:
-        by_type.setdefault(each.type, {}).setdefault((each.finding.cause, each.finding.next_step), []).append(
-            each.finding
-        )
-    lines = []
-    for kind, groups in by_type.items():
-        for first, *others in list(groups.values())[:limit]:
-            label = first.label and abbreviate([each.label for each in (first, *others)])
-            lines.append((kind, Condition(kind, replace(first, label=label)).message))
-        if (more := len(groups) - limit) > 0:
-            lines.append((kind, f"{more} more of the condition {kind.name}. See `fencepost status --json`."))
-    return lines
+        groups.setdefault((each.name, each.finding.cause, each.next_step), []).append(each)
+    merged = []
+    for first, *others in groups.values():
+        label = first.finding.label and abbreviate([each.finding.label for each in (first, *others)])
+        merged.append(replace(first, finding=replace(first.finding, label=label)))
+    return merged

@@ -13,7 +13,24 @@ LASTING_S: Final = 300.0
 """Longer than a restart or a deployment."""
 SOON_S: Final = 30.0
 """Long enough for a burst to be counted together."""
-RUN_RECOVER: Final = "Run `fencepost recover` to decide what happens to this work."
+_CONDITION_OF_PROBLEM: Final = {
+    "pool_blocked": "unresolved",
+    "jobs_interrupted": "outstanding",
+    "resolution_contradicted": "outstanding",
+    "unhealthy_schedules": "failing",
+    "task_failing": "failing",
+    "retries_failing": "failing",
+}
+"""Each of these pages and ends by its own rule. Open alerts store its name, so that never changes."""
+
+
+def condition_of(problem: str) -> str:
+    """Return the name of the condition that reports a `Finding.problem`."""
+    return _CONDITION_OF_PROBLEM.get(problem, problem)
+
+
+def public_key(key: ConditionKey) -> ConditionKey:
+    return key._replace(name=condition_of(key.name))
 
 
 class LateSpan(NamedTuple):
@@ -57,12 +74,11 @@ def show_run(run_id: str | None, label: str = "the run") -> Link:
     return Link(f"`fencepost show {run_id}`", label, f"runs/{run_id}")
 
 
-def unknown_runs(host: str | None = None) -> Link:
-    return Link(f"`fencepost unknown --host {host}`" if host else "`fencepost unknown`", "the Unknown page", "unknown")
-
-
 def on_cluster_page(command: str, path: str = "cluster") -> Link:
     return Link(f"with `fencepost {command}`", "on the Cluster page", path)
+
+
+RUN_RECOVER: Final = Message(Link("Run `fencepost recover`", "Open the list", "decisions"), " to decide on this work.")
 
 
 class Finding(Struct, frozen=True, gc=False):
@@ -73,13 +89,15 @@ class Finding(Struct, frozen=True, gc=False):
     Attributes:
         cause: full sentences, with commands in backticks.
         subject: identifies it within its type and namespace, and stays the same while it lasts; "" for the cluster.
+        problem: the kind of problem, if its condition reports several; see `condition_of`.
+        severity: replaces the type's.
         next_step: replaces the type's; "" if `cause` already includes one. Like `detail`, it may be a `Message`.
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
         names: the work, hosts or workers that its page names, unless that is the subject. The ending repeats them.
         count: the runs, jobs or schedules that it stands for.
-        explained_by: the keys of conditions that would explain it, best first. Only those that are present count.
+        explained_by: the `Condition.key` of those that would explain it, best first. Only those that are present count.
         detail: further sentences for its page.
-        shorter_details: returns ever shorter replacements of `detail`, for a page that is too long.
+        error: the error of `run_id`, if the reader may see it. No page has it.
         run_id: the run to look at first.
         exception: the class that this run raised.
         example: NAMESPACE/NAME of one schedule or job that it affects, whose fate shows how it ended.
@@ -92,16 +110,17 @@ class Finding(Struct, frozen=True, gc=False):
         since_ms: when it began, if the checkpoint shows that. Its page then does not wait for a new owner to time it.
         at: when it last happened; None for a lasting state.
         since: when it first happened, if the status shows that. Pages do not depend on it.
-        summary: replaces `cause` on a terminal, if it has a line of its own.
-        awaits_decision: `fencepost recover` asks about it.
-        pages_daily: it pages at most once a day, however it grows, and also if it ends and returns.
+        awaits_decision: `fencepost recover` asks about it, which is then its next step.
+        pages_daily: it pages at most once in 24 hours, also if it ends and returns.
         pages_once: its open alert gets no reminder.
-        is_restored: `restored_runs` counts all of its runs too.
+        is_restored: the findings about a restore count all of its runs too.
     """
 
     cause: str
     subject: str = ""
     namespace: str = ""
+    problem: str = ""
+    severity: Severity | None = None
     next_step: str | None = None
     label: str = ""
     count: int = 1
@@ -122,9 +141,8 @@ class Finding(Struct, frozen=True, gc=False):
     is_restored: bool = False
     at: str | None = None
     since: str | None = None
-    summary: str = ""
     awaits_decision: bool = False
-    shorter_details: Callable[[], Iterable[str]] = tuple
+    error: str | None = None
     pages_daily: bool = False
     pages_once: bool = False
 
@@ -134,7 +152,7 @@ Detector = Callable[[StatusForm], Iterable[Finding]]
 
 @dataclass(frozen=True, slots=True)
 class ConditionType:
-    """A kind of condition. Its name is part of metrics and alert keys, so it never changes.
+    """A kind of condition. Its name is part of metrics and alert keys.
 
     Attributes:
         subject: what a finding's subject names.
@@ -162,13 +180,26 @@ class Condition(Struct, frozen=True, gc=False):
     caused_by: ConditionKey | None = None
 
     @property
+    def problem(self) -> str:
+        return self.finding.problem or self.type.name
+
+    @property
+    def severity(self) -> Severity:
+        return self.finding.severity or self.type.severity
+
+    @property
+    def notify_after_s(self) -> float | None:
+        return None if self.severity == "info" else self.type.notify_after_s
+
+    @property
     def key(self) -> ConditionKey:
-        return ConditionKey(self.name, self.finding.namespace, self.finding.subject)
+        """Identifies the problem. Users see it with the name of the condition; see `public_key`."""
+        return ConditionKey(self.problem, self.finding.namespace, self.finding.subject)
 
     @property
     def plain_key(self) -> tuple[str, str, str]:
         """Equal to `key`. The garbage collector stops tracking a plain tuple, so this suits large collections."""
-        return self.type.name, self.finding.namespace, self.finding.subject
+        return self.problem, self.finding.namespace, self.finding.subject
 
     def best_cause(self, present: Container[object]) -> tuple[str, str, str] | None:
         """Return the first of the `present` keys that would explain it."""
@@ -192,6 +223,8 @@ class Condition(Struct, frozen=True, gc=False):
 
     @property
     def next_step(self) -> str:
+        if self.finding.awaits_decision:
+            return RUN_RECOVER
         return self.type.next_step if self.finding.next_step is None else self.finding.next_step
 
     @property
@@ -201,15 +234,16 @@ class Condition(Struct, frozen=True, gc=False):
     def form(self) -> ConditionForm:
         return ConditionForm(
             name=self.name,
-            severity=self.type.severity,
+            severity=self.severity,
             namespace=self.finding.namespace or None,
             subject=self.finding.subject or None,
             count=self.finding.count,
             cause=self.cause,
-            next_step=str(self.finding.next_step or self.type.next_step),
+            next_step=str(self.next_step or self.type.next_step),
             is_symptom=self.is_symptom,
-            key=str(self.key),
-            caused_by=None if self.caused_by is None else str(self.caused_by),
+            key=str(self.key._replace(name=self.name)),
+            caused_by=None if self.caused_by is None else str(public_key(self.caused_by)),
+            is_pending=self.finding.may_heal,
         )
 
 

@@ -251,6 +251,11 @@ def unresolved_key(host: UnresolvedHostForm) -> ConditionKey:
     return ConditionKey("unresolved", "", host.host or host.workers[0])
 
 
+def hosts_of(worker: str | None, status: StatusForm) -> list[UnresolvedHostForm]:
+    """Return the hosts on which a worker has unconfirmed runs."""
+    return [host for host in status.unresolved_hosts if worker in host.workers]
+
+
 def stranded_name(group: StrandedForm) -> str:
     """Name work that cannot start by a schedule of it. A job's ID is a caller's text, so use its task or pool instead."""
     is_job = ":" in group.example

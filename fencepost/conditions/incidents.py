@@ -1,17 +1,22 @@
-"""Groups conditions for people: one incident for each cause, with its symptoms. Alerts do not depend on this."""
+"""Groups conditions for people: one incident for each cause, with what it holds up. Alerts do not depend on this."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from typing import Final
 
+from fencepost.conditions import failing, late, outstanding, restored, unconfirmed
 from fencepost.conditions.definition import Condition
+from fencepost.conditions.pages import PageContents
 from fencepost.models.status.conditions import ConditionKey
+
+_ABOUT_RUNS: Final = frozenset({unconfirmed.NAME, outstanding.NAME, late.NAME, failing.NAME, "past_timeout"})
 
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """Conditions of one type that no other explains, and all that they explain."""
+    """Conditions of one type that no other explains, and the other problems that they cause."""
 
     causes: list[Condition]
     symptoms: list[Condition]
@@ -22,49 +27,93 @@ class Incident:
 
     @property
     def is_critical(self) -> bool:
-        return any(each.type.severity == "critical" for each in (*self.causes, *self.symptoms))
+        return any(each.severity == "critical" for each in (*self.causes, *self.symptoms))
+
+    @property
+    def is_information(self) -> bool:
+        return all(each.severity == "info" for each in (*self.causes, *self.symptoms))
 
     @property
     def awaits_decision(self) -> bool:
-        return any(each.finding.awaits_decision for each in (*self.causes, *self.symptoms))
+        return any(each.finding.awaits_decision for each in self.causes)
+
+    @property
+    def contents(self) -> PageContents:
+        return _together(self.causes)
+
+    @property
+    def consequences(self) -> list[PageContents]:
+        """The symptoms, by type."""
+        by_name: dict[str, list[Condition]] = {}
+        for each in self.symptoms:
+            by_name.setdefault(each.name, []).append(each)
+        return list(map(_together, by_name.values()))
 
     @property
     def at(self) -> str | None:
         """When it last happened; None for a lasting state, such as a missing worker."""
-        if self.causes[0].type.is_failed_work:
-            return _latest((*self.causes, *self.symptoms))
-        return _latest(self.causes)
+        times = (each.finding.at for each in self.causes if each.finding.at)
+        return max(times, key=datetime.fromisoformat, default=None)
+
+
+def _together(conditions: Iterable[Condition]) -> PageContents:
+    first, *others = conditions
+    contents = PageContents(first)
+    for each in others:
+        contents.add(each)
+    return contents
 
 
 def group_incidents(conditions: Sequence[Condition], max_per_type: int) -> list[Incident]:
-    """Put each condition in exactly one incident. The oldest causes of a type beyond `max_per_type` share one."""
+    """List each run under one incident. The oldest causes of a kind beyond `max_per_type` share one."""
+    if any(each.problem == restored.PROBLEM for each in conditions):
+        conditions = [each for each in conditions if not each.finding.is_restored]
+    conditions = _without_counted_failures(conditions)
     # Schedules of one task share a key. If any of them is unexplained, the key stands for that one.
     by_key = {each.key: each for each in sorted(conditions, key=lambda each: not each.is_symptom)}
-    groups: dict[tuple[str, ...], Incident] = {}
+    groups: dict[tuple[str | None, ...], Incident] = {}
     for each in conditions:
-        root = _root_cause(each, by_key)
-        group = groups.setdefault(_group_key(root), Incident([], []))
-        (group.causes if root is each else group.symptoms).append(each)
-    incidents: dict[tuple[str, int], Incident] = {}
-    counts = Counter[str]()
+        if not _repeats_other_runs(each, by_key):
+            root = _root_cause(each, by_key)
+            group = groups.setdefault(_group_key(root), Incident([], []))
+            (group.causes if root is each else group.symptoms).append(each)
+    incidents: dict[tuple[str, bool, int], Incident] = {}
+    counts = Counter[tuple[str, bool]]()
     for group in sorted(groups.values(), key=_urgency):
-        incident = incidents.setdefault((group.name, min(counts[group.name], max_per_type)), Incident([], []))
-        counts[group.name] += 1
+        kind = group.causes[0].problem, group.is_information
+        incident = incidents.setdefault((*kind, min(counts[kind], max_per_type)), Incident([], []))
+        counts[kind] += 1
         incident.causes.extend(group.causes)
         incident.symptoms.extend(group.symptoms)
     return list(incidents.values())
+
+
+def _without_counted_failures(conditions: Sequence[Condition]) -> list[Condition]:
+    """Drop a failing task whose jobs are all outstanding. It may page apart from them, but a person sees one problem."""
+    counts = Counter[ConditionKey]()
+    for each in conditions:
+        counts[each.key] += each.finding.count
+    return [
+        each
+        for each in conditions
+        if each.problem != failing.JOBS
+        or counts[outstanding.key_of(each.finding.namespace, each.finding.subject)] < each.finding.count
+    ]
+
+
+def _repeats_other_runs(condition: Condition, by_key: Mapping[ConditionKey, Condition]) -> bool:
+    """Return whether it only restates the runs of its cause. The work that waits for an upstream is other work."""
+    finding, cause = condition.finding, condition.caused_by and by_key.get(condition.caused_by)
+    if not cause or _root_cause(condition, by_key) is condition:
+        return False
+    return condition.name in _ABOUT_RUNS and cause.name in _ABOUT_RUNS and finding.upstream is None
 
 
 def _urgency(incident: Incident) -> tuple[int, float]:
     """Order critical lasting states first, then events from the newest, so that an old failure hides no outage."""
     if incident.at is not None:
         return 1, -datetime.fromisoformat(incident.at).timestamp()
-    return (0 if incident.is_critical else 2), 0.0
-
-
-def _latest(conditions: Iterable[Condition]) -> str | None:
-    times = (each.finding.at for each in conditions if each.finding.at)
-    return max(times, key=datetime.fromisoformat, default=None)
+    return (0 if incident.is_critical else 3 if incident.is_information else 2), 0.0
 
 
 def _root_cause(condition: Condition, by_key: Mapping[ConditionKey, Condition]) -> Condition:
@@ -77,8 +126,9 @@ def _root_cause(condition: Condition, by_key: Mapping[ConditionKey, Condition]) 
     return condition
 
 
-def _group_key(cause: Condition) -> tuple[str, ...]:
-    """Merge a pool's or task's waiting work across namespaces, and hosts that have the same fault."""
+def _group_key(cause: Condition) -> tuple[str | None, ...]:
+    """Merge a pool's or task's waiting work across namespaces, and hosts or work that have the same fault."""
+    finding = cause.finding
     if cause.name in {"stranded", "long_wait"}:
-        return cause.name, cause.finding.subject
-    return (cause.name, cause.finding.cause) if cause.finding.label and not cause.type.is_failed_work else cause.key
+        return cause.name, finding.subject
+    return (cause.name, finding.cause, finding.error) if finding.label else (*cause.key, finding.schedule_id)

@@ -6,11 +6,11 @@ from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run
+from fencepost.conditions.run_text import count_work
 from fencepost.manual import cite
 from fencepost.models.outstanding.late import LateGroupForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import ConditionKey
-from fencepost.models.wording import plural
 
 NAME: Final = "late"
 
@@ -26,15 +26,15 @@ def keys_of(namespace: str, name: str) -> list[ConditionKey]:
     NAME,
     "critical",
     subject="schedule, or a one-off job's task or `endpoint:NAME`",
-    cause="Required work is still unfinished after its `required_within`, whatever holds it up. Nothing is stopped.",
-    next_step="`fencepost status` shows what it waits for or, once it has failed, how to run or resolve it.",
+    cause="Work is *late*: it is required, and unfinished after its `required_within`, whatever holds it up. Nothing is"
+    " stopped.",
+    next_step="See `fencepost status`.",
     notify_after_s=SOON_S,
     is_failed_work=True,
 )
 def _late(status: StatusForm) -> Iterator[Finding]:
     for group in status.late:
-        unit = "job" if group.schedule_id is None else "occurrence"
-        number = f"{group.count:,} or more {unit}s" if group.has_more else plural(group.count, unit)
+        number = count_work(group.count, "job" if group.schedule_id is None else "run", has_more=group.has_more)
         subject = "It" if group.count == 1 else "The first"
         yield Finding(
             f"Required work is late: {group.namespace}/{group.name} ({number}, since {group.since})."
@@ -52,6 +52,7 @@ def _late(status: StatusForm) -> Iterator[Finding]:
             # The count would miss an occurrence that replaces a finished one.
             size=round(datetime.fromisoformat(group.latest).timestamp() * 1000),
             pages_daily=group.is_by_default,
+            pages_once=not group.has_reminders,
         )
     if "late" in status.truncated:
         yield Finding("More schedules or tasks than these have late work.", "*")
@@ -66,39 +67,13 @@ def _causes(group: LateGroupForm, status: StatusForm) -> list[ConditionKey]:
         causes += keys_of(namespace, group.upstream)
     if group.state in {"Unknown", "Cancelling"}:
         causes.append(ConditionKey("unresolved", namespace, group.name))
-        causes += _hosts_of(group.worker, status)
+        causes += map(health.unresolved_key, health.hosts_of(group.worker, status))
         causes.append(ConditionKey("past_timeout", namespace, group.task or ""))
     if group.state == "Pending":
         causes += [ConditionKey("stranded", namespace, each) for each in (f"task/{group.task}", f"pool/{group.pool}")]
     if group.upstream is not None:
         causes.append(ConditionKey("unhealthy_schedules", namespace, group.task or group.upstream))
     return causes
-
-
-def _hosts_of(worker: str | None, status: StatusForm) -> list[ConditionKey]:
-    return [health.unresolved_key(host) for host in status.unresolved_hosts if worker in host.workers]
-
-
-def unknown_work(status: StatusForm) -> Iterator[Finding]:
-    """Yield `unresolved` for required work in its namespace, whose rules do not receive the host's condition."""
-    # A group can span hosts, and can include tasks that are past their timeout, which no host counts.
-    are_restored = not status.past_timeout and all(host.restored == host.attempts for host in status.unresolved_hosts)
-    for group in status.unknown_required:
-        yield Finding(
-            "Required work has an unknown outcome: {}.",
-            group.name,
-            group.namespace,
-            label=f"{group.namespace}/{group.name} ({plural(group.count, 'run')})",
-            count=group.count,
-            explained_by=[*_hosts_of(group.worker, status), ConditionKey("past_timeout", group.namespace, group.name)],
-            detail=f"The latest is run {group.run_id}.",
-            run_id=group.run_id,
-            began=group.claimed_at,
-            awaits_decision=True,
-            size=group.count,
-            pages_daily=group.is_by_default,
-            is_restored=are_restored,
-        )
 
 
 @catalog.define(

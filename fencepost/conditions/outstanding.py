@@ -1,31 +1,24 @@
-"""The condition of required work that has neither succeeded nor been resolved."""
+"""The condition of work that needs a decision: it has neither succeeded nor been resolved, and nothing retries it."""
 
 from collections.abc import Iterator
-from functools import partial
 from typing import Final
 
-from msgspec.structs import replace
-
-from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
+from fencepost.conditions import health, restored
+from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding, Link, Message
+from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, exception_of
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import OutstandingGroupForm
-from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.status.cluster import StatusForm
-from fencepost.models.status.conditions import ConditionKey
+from fencepost.models.status.conditions import ConditionKey, ContradictedForm, UnsuccessfulJobsForm
+from fencepost.models.status.latest_run import LatestRunForm
 
 NAME: Final = "outstanding"
-_LIST: Final = Link(
-    "`fencepost runs --outstanding` says how to run or resolve each",
-    "Run or resolve it",
-    "runs?outstanding=true",
-)
-_CAUSES: Final = {
-    "ended": "Required work is outstanding: {}.",
-    "upstream": "Required work is outstanding, because its upstream has no recorded success: {}.",
-    "unknown": "Required work is outstanding, and its outcome is unknown: {}.",
-    "rerunning": "Required work is outstanding, and its redelivery, rerun or backfill has not finished: {}.",
+_SEE_LIST: Final = Message("See ", Link("`fencepost runs --outstanding`", "the list", "runs?outstanding=true"), ".")
+_WITHOUT_REQUIREMENT: Final[dict[str | None, str]] = {
+    "earlier_definition": "Work is outstanding after an edit of its schedule: {}.",
+    **dict.fromkeys((PERIOD_HELD, UPSTREAM_SETTLED), "Work is outstanding after a skip under `once`: {}."),
 }
+"""By reason, the skips that are outstanding even if their work is not required."""
 
 catalog: Final = Catalog()
 
@@ -38,51 +31,65 @@ def key_of(namespace: str, name: str) -> ConditionKey:
 @catalog.define(
     NAME,
     "critical",
-    subject="schedule, or a one-off job's task or `endpoint:NAME`",
-    cause="An occurrence of required work ended without success or was skipped, and has neither succeeded nor been"
-    " resolved since. An occurrence that a new time added to its period counts too, unless it is idempotent.",
-    next_step=Message(_LIST, "."),
+    subject="schedule, or a one-off job's task or `endpoint:NAME`; for a resolution, its run, or schedule and time",
+    cause="Work *needs a decision*, and nothing retries it. It is required work that did not succeed, another one-off"
+    " job that was interrupted in the last 24 hours, or work whose worker has contradicted its resolution. Runs that a"
+    " restore left without a result are a warning. After an attestation, its page waits 15 minutes.",
+    next_step=RUN_RECOVER,
     notify_after_s=SOON_S,
     is_failed_work=True,
 )
 def _outstanding(status: StatusForm) -> Iterator[Finding]:
-    for group in status.outstanding_groups:
-        unit = "job" if group.schedule_id is None else "occurrence"
-        is_running = group.stage == "rerunning" or group.upstream_problem == "running"
-        yield Finding(
-            _cause_of(group),
-            group.name,
-            group.namespace,
-            label=f"{group.namespace}/{group.name} ({group.count:,} {unit}{'s' * (group.count != 1)})",
-            count=group.count,
-            explained_by=_causes(group, status),
-            detail=_describe_latest(group),
-            shorter_details=partial(_describe_with_fewer_reasons, group),
-            run_id=group.latest.run_id,
-            schedule_id=group.schedule_id,
-            upstream=group.upstream,
-            at=None if group.latest.run_id else group.latest.until or group.latest.at,  # a run's failure has its own
-            since=group.since,
-            awaits_decision=not is_running,
-            # One stage's cause must not silence the work at another.
-            part=group.stage,
-            may_heal=is_running or group.is_under_review,
-            # The count would miss an occurrence that replaces a resolved one, and a time one in the same millisecond.
-            size=group.revision,
-            pages_daily=group.is_by_default,
-        )
+    yield from map(_of_contradiction, status.contradicted)
+    yield from (of_required_work(each, status) for each in status.outstanding_groups)
+    yield from interrupted_jobs(status)
+    yield from restored.undecided(status)
     if "outstanding_groups" in status.truncated:
-        yield Finding("More schedules or tasks than these have outstanding work.", "*")
+        total = sum(status.outstanding_counts.values())
+        unlisted = total - sum(each.count for each in status.outstanding_groups)
+        cause = f"In all, {total:,} runs are outstanding. Only the first are listed."
+        yield Finding(cause, "*", count=max(unlisted, 1), awaits_decision=True)
 
 
-def _cause_of(group: OutstandingGroupForm) -> str:
-    if group.latest.reason == "earlier_definition":  # a surplus occurrence is outstanding even if it is not required
-        return "Work is outstanding after an edit of its schedule: {}."
-    if group.latest.reason in {PERIOD_HELD, UPSTREAM_SETTLED}:  # and so are these, whose holder may be a resolution
-        return "Work is outstanding after a skip under `once`: {}."
-    if group.stage == "upstream" and group.upstream is None:
-        return _CAUSES["ended"]  # the upstream may have succeeded or been resolved since
-    return _CAUSES.get(group.stage, _CAUSES["ended"])
+def of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Finding:
+    latest = group.latest
+    run = group.run or LatestRunForm(state=latest.state, reason=latest.reason)
+    is_running = group.stage == "rerunning" or group.upstream_problem == "running"
+    number = count_work(group.count, "job" if group.schedule_id is None else "run", job_id=latest.job_id)
+    cause = _WITHOUT_REQUIREMENT.get(latest.reason, "Required work is outstanding: {}.")
+    return Finding(
+        f"{cause} {_describe_latest(group, run)}",
+        group.name,
+        group.namespace,
+        next_step=_SEE_LIST,
+        label=f"{group.namespace}/{group.name} ({number})",
+        count=group.count,
+        explained_by=_causes(group, status),
+        detail=describe_doubt(run),
+        run_id=latest.run_id,
+        error=None if is_running else status.errors.get(latest.run_id or ""),
+        exception=exception_of(run),
+        schedule_id=group.schedule_id,
+        upstream=group.upstream,
+        at=run.ended_at or group.since,
+        since=group.since,
+        awaits_decision=not is_running,
+        # One stage's cause must not silence the work at another.
+        part=group.stage,
+        may_heal=is_running or group.is_under_review,
+        # The count would miss an occurrence that replaces a resolved one, and a time one in the same millisecond.
+        size=group.revision,
+        pages_daily=group.is_by_default,
+        pages_once=not group.has_reminders,
+    )
+
+
+def _describe_latest(group: OutstandingGroupForm, run: LatestRunForm) -> str:
+    if group.stage == "rerunning":
+        return "Its redelivery, rerun or backfill has not finished."
+    if group.upstream is not None:
+        return f"It waits for {group.namespace}/{group.upstream}."
+    return f"The latest run {describe_end(run)}"
 
 
 def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKey]:
@@ -91,41 +98,53 @@ def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKe
         return [key_of(group.namespace, group.upstream)]
     if group.upstream is not None and group.upstream_problem == "unhealthy":
         return [ConditionKey("unhealthy_schedules", group.namespace, group.upstream_task or group.upstream)]
-    return [health.unresolved_key(host) for host in status.unresolved_hosts if group.worker in host.workers]
+    return list(map(health.unresolved_key, health.hosts_of(group.worker, status)))
 
 
-def _describe_with_fewer_reasons(group: OutstandingGroupForm) -> Iterator[str]:
-    """Yield the description without the last reason, then without the last two, and so on."""
-    latest = group.latest
-    view = "runs --outstanding" if latest.run_id is None else f"show {latest.run_id}"
-    cautions = [each for each in latest.reasons if each.text]
-    for limit in reversed(range(len(cautions))):
-        successes = sum(each.successes for each in cautions[limit:])
-        omitted = f"Not shown: {len(cautions) - limit} more, with {successes} runs that succeeded."
-        hidden = [replace(each, text=None) for each in cautions[limit:]]
-        rest = ReasonForm("unrecorded", f"{omitted} First check every reason in `fencepost {view}`.")
-        yield _describe_latest(
-            replace(group, latest=replace(latest, reasons=(*cautions[:limit], rest, *hidden)).with_note())
-        )
+def interrupted_jobs(status: StatusForm) -> Iterator[Finding]:
+    """Yield a finding for each task whose latest interrupted job is not reported as required work."""
+    for each in status.unsuccessful_jobs:
+        if each.outcome == "interrupted" and not each.is_outstanding:
+            yield _of_interrupted(each, status)
 
 
-def _describe_latest(group: OutstandingGroupForm) -> str:
-    """Describe a group's latest occurrence for a page. A job's ID is a caller's text, so it is left out.
-
-    A page can list several groups and has the commands of only one, so this names it.
-    """
-    latest = group.latest
-    reason = f" ({latest.reason.replace('_', ' ')})" if latest.reason else ""
-    due = latest.at if latest.until is None else f"{latest.at} to {latest.until}"
-    has_command = bool(latest.offered_command or latest.resolve_command)
-    is_partial = has_command and latest.count < group.count and not group.resolve_all_command
-    condition = "If it is not needed" if latest.is_surplus else "If it was done"
-    parts = (
-        f"The latest of {group.namespace}/{group.name}, due {due}, is {latest.state}{reason}.",
-        f"This page has commands for only {latest.count:,} of the {group.count:,}." if is_partial else "",
-        latest.full_note,
-        latest.offered_command and f"To run it: `{latest.offered_command}`.",
-        latest.resolve_command and f"{condition}: `{latest.resolve_command}`.",
-        group.resolve_all_command and f"If none of them is needed: `{group.resolve_all_command}`.",
+def _of_interrupted(jobs: UnsuccessfulJobsForm, status: StatusForm) -> Finding:
+    is_restored = jobs.restored == jobs.count and not jobs.has_more
+    end = "was left without a result by a restore." if is_restored else describe_end(jobs)
+    number = count_work(jobs.count, "job", has_more=jobs.has_more, job_id=jobs.job_id)
+    return Finding(
+        f"Work needs a decision: {{}}. The latest run {end}",
+        jobs.task,
+        jobs.namespace,
+        problem="jobs_interrupted",
+        label=f"{jobs.namespace}/{jobs.task} ({number})",
+        count=jobs.count,
+        detail=describe_doubt(jobs),
+        run_id=jobs.run_id,
+        error=status.errors.get(jobs.run_id),
+        may_heal=jobs.is_under_review,
+        began=jobs.ended_at,
+        at=jobs.ended_at,
+        since=jobs.since,
+        awaits_decision=True,
+        size=jobs.count,
+        is_restored=is_restored,
     )
-    return " ".join(filter(None, parts))
+
+
+def _of_contradiction(work: ContradictedForm) -> Finding:
+    name = f"{work.namespace}/{work.schedule or work.task}"
+    if work.run_id is None:
+        times = f"at {work.first}" if work.first == work.last else f"between {work.first} and {work.last}"
+        subject = f"An occurrence of {name} {times}"
+    else:
+        subject = f"A run of {name}" if work.schedule else f"A job of {work.task} in {work.namespace}"
+    return Finding(
+        f"{subject} was {work.resolution.summary}.",
+        work.run_id or f"{work.schedule}@{work.first}",
+        work.namespace,
+        problem="resolution_contradicted",
+        run_id=work.run_id,
+        names=name,
+        awaits_decision=True,
+    )

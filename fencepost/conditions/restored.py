@@ -1,61 +1,31 @@
-"""The condition of the runs that a restore left without a result."""
+"""Counts the runs that a restore left without a result. Other findings page for the same runs."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
-from fencepost.conditions.definition import Catalog, Condition, Finding, Message, unknown_runs
-from fencepost.manual import cite
-from fencepost.models.recovery.restored import LIST_COMMAND
+from fencepost.conditions.definition import Finding
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.wording import abbreviate, plural
 
-NAME: Final = "restored_runs"
+PROBLEM: Final = "restored_runs"
+_restored: Final = partial(Finding, problem=PROBLEM, severity="warning", may_heal=True)
 
-catalog: Final = Catalog()
 
-
-@catalog.define(
-    NAME,
-    "warning",
-    subject="`unattested`, `rerunnable` or `undecided`",
-    cause="Runs that a restore left without a result have not been rerun or resolved. They may never have run.",
-    next_step=f"See {cite('docs/incidents/disaster-recovery.md#after-the-restore')}.",
-    notify_after_s=None,  # the conditions of unknown, interrupted and outstanding work page for the same runs
-    is_failed_work=True,
-)
-def _restored_runs(status: StatusForm) -> Iterator[Finding]:
-    restored = status.restored
-    if restored is None:
-        return
-    if restored.unattested:
+def unconfirmed(status: StatusForm) -> Iterator[Finding]:
+    if status.restored and (count := status.restored.unattested):
         schedules = [each.name for each in status.troubled if each.is_restored and each.problem == "unknown"]
-        affected = f" Affected schedules: {abbreviate(schedules)}." if schedules else ""
-        yield Finding(
-            f"{plural(restored.unattested, 'restored run')} may never have run, or may still be running.{affected}",
-            "unattested",
-            next_step=Message("One attestation covers them all. See ", unknown_runs(), "."),
-            count=restored.unattested,
-        )
-    if restored.rerunnable:
-        yield Finding(
-            f"{plural(restored.rerunnable, 'restored run')} of idempotent work may never have run.",
-            "rerunnable",
-            next_step=f"{restored.caution} If so: `{restored.command}`.",
-            count=restored.rerunnable,
-        )
-    if restored.undecided:
-        yield Finding(
-            f"{plural(restored.undecided, 'restored run needs', 'restored runs need')} a decision.",
-            "undecided",
-            next_step=f"Check the effects, then resolve or rerun each. `{LIST_COMMAND}` lists them.",
-            count=restored.undecided,
-        )
+        blocked = f" This blocks later runs of {abbreviate(schedules)}." if schedules else ""
+        cause = f"{plural(count, 'restored run')} may never have run, or may still be running.{blocked}"
+        yield _restored(cause, "unattested", next_step="One attestation covers them all.", count=count)
 
 
-def fold_restored(conditions: Sequence[Condition]) -> list[Condition]:
-    """Return the conditions to print, without those that only repeat the runs of `restored_runs`.
-
-    They cannot be its symptoms instead: it pages nobody, and Prometheus's alert rules ignore symptoms.
-    """
-    is_reported = any(each.name == NAME for each in conditions)
-    return [each for each in conditions if not (is_reported and each.finding.is_restored)]
+def undecided(status: StatusForm) -> Iterator[Finding]:
+    if (restored := status.restored) is None:
+        return
+    if count := restored.rerunnable:
+        cause = f"{plural(count, 'restored run')} of idempotent work may never have run."
+        yield _restored(cause, "rerunnable", next_step=f"{restored.caution} If so: `{restored.command}`.", count=count)
+    if count := restored.undecided:
+        cause = f"{plural(count, 'restored run needs', 'restored runs need')} a decision."
+        yield _restored(cause, "undecided", count=count, awaits_decision=True)

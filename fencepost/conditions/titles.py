@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from fencepost.conditions.definition import condition_of
+
 TITLES: Final = {
     "backup_old": "no recent backup",
     "calendar_ending": "a calendar that is running out",
@@ -16,10 +18,9 @@ TITLES: Final = {
     "disk_low": "a nearly full disk",
     "disk_not_accepted": "a replacement voter that is not accepted",
     "endpoint": "failing webhook deliveries",
+    "failing": "failing work",
     "frozen": "a frozen cluster",
     "job_ids_forgotten": "forgotten job IDs",
-    "jobs_failed": "failed jobs",
-    "jobs_interrupted": "interrupted jobs",
     "late": "late required work",
     "leftover_work": "work left running by a task",
     "long_wait": "long waits for a slot",
@@ -31,35 +32,28 @@ TITLES: Final = {
     "no_workers": "no connected worker",
     "not_ready": "a voter that is not ready",
     "notification": "undelivered notifications",
-    "outstanding": "outstanding required work",
+    "outstanding": "work that needs a decision",
     "overloaded": "an overloaded namespace",
     "past_timeout": "a task running past its timeout",
     "pause_overdue": "an overdue pause",
     "paused_schedules": "paused schedules",
-    "pool_blocked": "a pool blocked by unknown outcomes",
     "pool_denied": "a pool that a worker may not serve",
     "pool_stalled": "a pool without a ready worker",
     "quota": "a nearly exhausted quota",
     "replacement_not_connected": "a replacement voter that has not connected",
     "required_unpaged": "required work that no rule pages for",
-    "resolution_contradicted": "a contradicted resolution",
-    "retries_failing": "a task whose retries keep failing",
-    "restored_runs": "restored runs without a result",
     "rollback": "a rollback of the cluster's history",
     "rollback_reported": "a worker's report of lost history",
     "snapshot_space": "too little disk space for snapshots",
     "stranded": "work that no worker can run",
-    "task_failing": "a failing task",
     "task_helper": "a helper left running by a task",
     "tzdata_mismatch": "differing time zone data",
-    "unhealthy_schedules": "unhealthy schedules",
     "unresolved": "runs with an unknown outcome",
     "untracked_pod": "a pod that is not on record",
     "upgrading": "an unfinished upgrade",
     "version_held": "a pin on the cluster version",
     "voter_behind": "a voter that is behind",
     "voter_unreachable": "an unreachable voter",
-    "work_retrying": "work that is being retried",
     "worker_certificate": "an expiring worker certificate",
     "worker_cut_off": "a worker cut off from the owner",
     "worker_disk": "a worker's nearly full disk",
@@ -72,4 +66,4 @@ TITLES: Final = {
 
 def title_of(name: str) -> str:
     """Return a condition's title. An alert that another release opened may have a name that this one lacks."""
-    return TITLES.get(name, name.replace("_", " "))
+    return TITLES.get(condition_of(name), name.replace("_", " "))

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from functools import cache, partial
 from typing import Final
 
-from fencepost.conditions import health, late
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run, unknown_runs
+from fencepost.conditions import health, unconfirmed
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run
 from fencepost.manual import cite
 from fencepost.models.status.cluster import StatusForm, StrandedForm
 from fencepost.models.status.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
@@ -26,7 +26,7 @@ _LISTS: Final = {
     "untracked_pods": "untracked pods",
     "unapplied": "namespaces with schedules that were never applied",
     "calendars": "calendars that end soon",
-    "retrying": "schedules that are being retried",
+    "retrying": "work that is being retried",
     "unknown_required": "required schedules and tasks with an unknown outcome",
 }
 
@@ -48,9 +48,10 @@ def _describe_obstacle(group: StrandedForm) -> str:
     if not group.absent_workers:
         return group.says
     names = abbreviate(group.absent_workers)
-    if len(group.absent_workers) == 1:
-        return f"worker {names} is absent. Start or replace it. Meanwhile, {group.says}"
-    return f"workers {names} are absent. Start or replace them. Meanwhile, {group.says}"
+    is_one = len(group.absent_workers) == 1
+    absent = f"worker {names} is absent. Start it" if is_one else f"workers {names} are absent. Start one"
+    # An absent worker may serve the pool, so advice on the pools of the others would mislead.
+    return absent if group.cause == "pool" else f"{absent}. Meanwhile, {group.says}"
 
 
 def _causes_in_pool(cause: str, pool: str, status: StatusForm) -> list[ConditionKey]:
@@ -81,8 +82,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 next_step="",
                 count=count,
                 explained_by=causes_in_pool(each.cause, each.pool or each.subject),
-                detail=f"List waiting runs with `fencepost runs --namespace {each.namespace} --state Pending`, and see"
-                f" {cite('docs/incidents/troubleshooting.md#work-that-cannot-start')}.",
+                detail=f"See {cite('docs/incidents/troubleshooting.md#work-that-cannot-start')}.",
                 example=each.example,
                 since=each.since,
                 size=each.schedules,
@@ -105,7 +105,7 @@ def _long_wait(status: StatusForm) -> Iterator[Finding]:
             work, count = _describe_work(each)
             causes = [
                 *health.halts(status),
-                *(ConditionKey("pool_blocked", "", name) for name in mostly_blocked if name == each.subject),
+                *(_blockers(each.subject, status) if each.subject in mostly_blocked else ()),
                 ConditionKey("overloaded", each.namespace),
             ]
             cause = f"Long wait since {each.since}: {work} {each.says}."
@@ -119,6 +119,10 @@ def _long_wait(status: StatusForm) -> Iterator[Finding]:
                 example=each.example,
                 since=each.since,
             )
+
+
+def _blockers(pool: str, status: StatusForm) -> list[ConditionKey]:
+    return [*unconfirmed.pool_holders(pool, status), ConditionKey("pool_blocked", "", pool)]
 
 
 @catalog.define(
@@ -135,40 +139,6 @@ def _overloaded(status: StatusForm) -> Iterator[Finding]:
 
 
 @catalog.define(
-    "unresolved",
-    "critical",
-    subject="host; in a namespace, a required schedule or task",
-    cause="Runs have an unknown outcome, and stay unresolved until their worker reports or an operator attests.",
-    next_step=Message("See ", unknown_runs(), "."),
-    notify_after_s=2 * SOON_S,
-)
-def _unresolved(status: StatusForm) -> Iterator[Finding]:
-    for each in status.unresolved_hosts:
-        runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
-        next_step = each.host and Message("See ", unknown_runs(each.host), ".")
-        on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
-        if pods := each.worker_pods:
-            on_place = f" in {'pod' if len(pods) == 1 else 'pods'} {abbreviate(pods)}{on_place}"
-        work = ", ".join(each.work) + (f" and {each.more_work} more" if each.more_work else "")
-        workers = abbreviate([name for name in each.workers if name])
-        yield Finding(
-            f"{runs} with an unknown outcome{on_place}{work and f': {work}'}.",
-            place,
-            next_step=next_step,
-            count=each.attempts,
-            run_id=each.run_id,
-            detail=f"The latest is run {each.run_id}." + (workers and f" Workers: {workers}."),
-            names=work and f"{work}{on_place}",
-            began=each.claimed_at,
-            at=each.since,
-            awaits_decision=True,
-            is_restored=each.restored == each.attempts,
-            size=each.attempts,
-        )
-    yield from late.unknown_work(status)
-
-
-@catalog.define(
     "past_timeout",
     "critical",
     subject="task",
@@ -180,7 +150,8 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
 def _past_timeout(status: StatusForm) -> Iterator[Finding]:
     for each in status.past_timeout:
         yield Finding(
-            f"Task {each.task} in {each.namespace} does not stop: {plural(each.attempts, 'run')} past the timeout.",
+            f"Task {each.task} in {each.namespace} does not stop: {plural(each.attempts, 'run')} past the timeout."
+            + unconfirmed.describe_blocked((), each.pools, status),
             each.task,
             each.namespace,
             next_step=Message(show_run(each.run_id, "The run"), _STUCK_LINE),

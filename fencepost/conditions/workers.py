@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page, show_run, unknown_runs
+from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page, show_run
 from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
 from fencepost.models.status.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
@@ -60,16 +60,12 @@ def _no_workers(status: StatusForm) -> Iterator[Finding]:
     f" {cite('docs/incidents/host-lost.md')}.",
 )
 def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
-    cut_off, next_step = health.cut_off_workers(status), None
+    cut_off = health.cut_off_workers(status)
     holding = {
         name.partition("/")[0]: [health.unresolved_key(each)]
         for each in status.unresolved_hosts
         for name in each.workers
     }
-    if status.unresolved:
-        next_step = Message(
-            "Restart the worker, and see ", unknown_runs(), f". If its host is lost, see {cite('docs/recovery.md')}."
-        )
     labels, last_seen = {}, {}
     for name, instances in health.workers_by_credential(status).items():
         if all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances):
@@ -82,7 +78,6 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
             yield Finding(
                 "Out of contact: {}.",
                 name,
-                next_step=next_step,
                 label=label,
                 since=last_seen.get(name),
                 explained_by=holding.get(name, ()),
@@ -213,36 +208,6 @@ def _pool_denied(status: StatusForm) -> Iterator[Finding]:
 
 
 @catalog.define(
-    "pool_blocked",
-    "critical",
-    subject="pool",
-    cause="A pool is full, and runs with an unknown outcome occupy some of its slots. A symptom of `unresolved` or"
-    " `past_timeout`.",
-    next_step="Resolve them with `fencepost unknown`, or raise the limit.",
-    notify_after_s=None,
-)
-def _pool_blocked(status: StatusForm) -> Iterator[Finding]:
-    for full in status.blocked_pools:
-        impact = ", so no other run can start in it" if full.unresolved >= full.limit else ""
-        cause = (
-            f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome occupy"
-            f" {plural(full.unresolved, 'slot')}{impact}."
-        )
-        next_step = Message(
-            "Resolve them with ",
-            unknown_runs(),
-            f'. To raise the limit, apply a file with [[pool]] name = "{full.name}" and a higher limit.',
-        )
-        holders = [health.unresolved_key(each) for each in status.unresolved_hosts if full.name in each.pools]
-        holders += [
-            ConditionKey("past_timeout", each.namespace, each.task)
-            for each in status.past_timeout
-            if full.name in each.pools
-        ]
-        yield Finding(cause, full.name, next_step=next_step, count=full.unresolved, explained_by=holders)
-
-
-@catalog.define(
     "pool_stalled",
     "critical",
     subject="pool",
@@ -257,7 +222,7 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
         if not workers and not any(pool in worker.denied_pools for worker in status.workers or ()):
             if pool in stranded[:MAX_NAMED] and not health.unseen_workers(status):
                 continue  # `stranded` gives the same fix, with counts
-            fix = f"{_unseen_hint(status)} To serve the pool, {SERVE_POOL_HINT}.".lstrip()
+            fix = _unseen_hint(status) or f"To serve the pool, {SERVE_POOL_HINT}."
         elif drained:
             fix = Message(f"Drained: {abbreviate(drained)}. Resume ", on_cluster_page(f"undrain {drained[0]}"), ".")
         causes = health.worker_faults(pool, status)

@@ -36,7 +36,7 @@ class Undecided:
     def unreported_stops(self, conditions: Sequence[Condition]) -> list[DecisionForm]:
         """Return the stopped runs to which no row of these conditions leads."""
         named = {each.finding.run_id for each in conditions}
-        has_job_row = any(each.name == "jobs_interrupted" for each in conditions)  # its button asks about every run
+        has_job_row = any(each.problem == "jobs_interrupted" for each in conditions)  # its button asks about every run
         unnamed = (run for run in self.stopped if run.run_id not in named)
         return [run for run in unnamed if not (has_job_row and run.job_id is not None)]
 

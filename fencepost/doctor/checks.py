@@ -9,7 +9,8 @@ from typing import Final, Literal
 
 from fencepost.client.formatting import plural
 from fencepost.cluster.storage.disk_space import LOW_BYTES
-from fencepost.conditions import TYPES, find_conditions, summarize
+from fencepost.conditions import TYPES, find_conditions, restored, summarize
+from fencepost.conditions.definition import Condition
 from fencepost.conditions.health import Quorum, can_vote, describe_tolerance, with_workers
 from fencepost.config.layout import FOLDER
 from fencepost.doctor.console import check_console
@@ -458,16 +459,21 @@ def _check_conditions(facts: ClientFacts, seen: set[_ConditionKey], *, strict: b
     found = []
     if status is not None:
         keyed = [
-            ((status.cluster_id, each.name, each.finding.namespace, each.finding.subject), each)
-            for each in find_conditions(with_workers(status, workers))
+            ((status.cluster_id, *each.plain_key), each) for each in find_conditions(with_workers(status, workers))
         ]
         found = [each for key, each in keyed if key not in seen]
         seen.update(key for key, _ in keyed)
-    for kind, message in summarize(found, limit=len(found)):
-        fails = strict if kind.is_failed_work else kind.severity == "critical"
-        verdict: Verdict = "wrong" if fails else "note"
-        yield _RELEASED_CODES.get(kind.name, kind.name), verdict, message.removesuffix(".")
+    for each in summarize(found):
+        verdict: Verdict = "wrong" if _fails_check(each, strict=strict) else "note"
+        yield _RELEASED_CODES.get(each.name, each.name), verdict, each.message.removesuffix(".")
     yield from _notification_coverage(facts.voters)
+
+
+def _fails_check(condition: Condition, *, strict: bool) -> bool:
+    if condition.type.is_failed_work or condition.problem == restored.PROBLEM:
+        # An error that is being retried may pass, and must not fail a deployment.
+        return strict and (condition.severity != "info" or condition.finding.awaits_decision)
+    return condition.severity == "critical"
 
 
 def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:

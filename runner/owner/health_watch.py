@@ -24,7 +24,15 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 )
 from fencepost.runner.checkpoint.tables.alerts.open_alerts import LOG, OpenAlerts
 from fencepost.runner.checkpoint.tables.recovery.time_jumps import MIN_JUMP_MS
-from fencepost.runner.owner.problems import CHECK_EVERY_S, CLEAR_AFTER_S, Problem, advance, late_problem_id, parse_ms
+from fencepost.runner.owner.problems import (
+    CHECK_EVERY_S,
+    CLEAR_AFTER_S,
+    Problem,
+    advance,
+    kind_of,
+    late_problem_id,
+    parse_ms,
+)
 from fencepost.runner.owner.rule_alerts import Check, PageDraft, RuleAlerts
 from fencepost.runner.schedule_spec import STRANDED
 
@@ -74,7 +82,7 @@ class HealthWatch:
         Args:
             conditions: those of the status.
             of_work: those of single schedules and tasks, which can be many.
-            undecided: names of conditions whose absence proves nothing.
+            undecided: the kinds of problem whose absence proves nothing.
         """
         self._checks += 1
         self._watched_s, self._undecided = self._watched_s + elapsed_s, undecided
@@ -103,8 +111,8 @@ class HealthWatch:
                 formerly_late[name] = (*formerly_late.get(name, ()), problem)
             yield None
         for alerts in recorded.conditions.values():
-            for key, alert in alerts.items():
-                for member in alert.members if self._is_decided(key.name) else ():
+            for alert in alerts.values():
+                for member in (each for each in alert.members if self._is_decided(kind_of(each.problem))):
                     is_over = member.problem not in self._problems or self._problems[member.problem].is_over
                     continuing = formerly_late.get(member.problem, ())
                     is_absent = is_over and not any(each.continues(member) for each in continuing)
@@ -128,6 +136,7 @@ class HealthWatch:
             watched_s=self._watched_s,
             is_clock_ok=status.clock == "ok",
             console_url=self.console_url,
+            cluster_version=status.cluster_version,
         )
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
         self._daily_pages_ms = {rule: self._daily_pages_ms.get(rule, {}) for rule in self._paged_s}

@@ -133,7 +133,7 @@ def advance(
     present, seen = dict[tuple[str, str, str], Condition](), dict[str, tuple[Condition, ...]]()
     for each in conditions:
         present[each.plain_key] = each
-        if each.type.notify_after_s is not None:
+        if each.notify_after_s is not None:
             name = problem_id(each)
             seen[name] = (*seen.get(name, ()), each)
         yield
@@ -150,7 +150,7 @@ def advance(
             problem = problems[name] = Problem(found)
             head_start_s = _head_start_s(found[0], now_ms)
         problem.conditions = found
-        if found[0].name in REQUIRED_WORK:
+        if found[0].problem in REQUIRED_WORK:
             causes = [_critical_causes(each, present) for each in found]
         else:
             causes = [
@@ -163,7 +163,7 @@ def advance(
 
 def _find_replacing(present: _Present, replacing: _Replacing) -> Iterator[None]:
     for each in present.values():
-        if each.name in REQUIRED_WORK and not each.finding.may_heal:
+        if each.problem in REQUIRED_WORK and not each.finding.may_heal:
             for warning in filter(_is_warning, _causes(each, present)):
                 replacing[(*warning.plain_key, f"{each.finding.namespace}/{each.finding.upstream}")] = each
         yield
@@ -192,10 +192,15 @@ def parse_ms(timestamp: str) -> int:
 
 
 def problem_id(condition: Condition) -> str:
-    """Return `NAME/SCHEDULE_ID`, which survives a rename or an edit, or else the condition's key; then any `#PART`."""
+    """Return `PROBLEM/SCHEDULE_ID`, which survives a rename or an edit, or else the condition's key; then any `#PART`."""
     schedule_id, part = condition.finding.schedule_id, condition.finding.part
-    name = str(condition.key) if schedule_id is None else f"{condition.name}/{schedule_id}"
+    name = str(condition.key) if schedule_id is None else f"{condition.problem}/{schedule_id}"
     return f"{name}#{part}" if part else name
+
+
+def kind_of(problem: str) -> str:
+    """Return the `Condition.problem` in a `problem_id`."""
+    return problem.partition("/")[0]
 
 
 def schedule_id_of(problem: str) -> str:
@@ -217,7 +222,7 @@ def _notified_causes(
     not hide that its pool has now stopped.
     """
     for cause in _causes(symptom, present):
-        is_worse = symptom.type.severity == "critical" and _is_warning(cause)
+        is_worse = symptom.severity == "critical" and _is_warning(cause)
         known = problems.get(problem_id(cause))
         if is_worse and known is not None and known.age_s - age_s > (cause.type.notify_after_s or 0):
             return
@@ -230,12 +235,12 @@ def _causes(symptom: Condition, present: _Present) -> Iterator[Condition]:
     while (key := cause.best_cause(present)) is not None and key not in visited:
         visited.add(key)
         cause = present[key]
-        if cause.type.notify_after_s is not None:
+        if cause.notify_after_s is not None:
             yield cause
 
 
 def _is_warning(condition: Condition) -> bool:
-    return condition.type.severity == "warning"
+    return condition.severity == "warning"
 
 
 def _critical_causes(required: Condition, present: _Present) -> list[Condition]:

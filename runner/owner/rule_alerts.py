@@ -15,13 +15,13 @@ from typing import Final, TypeVar, get_args
 from msgspec.structs import replace
 
 from fencepost.conditions import TYPES
-from fencepost.conditions.definition import SOON_S
+from fencepost.conditions.definition import SOON_S, condition_of, public_key
 from fencepost.conditions.pages import PageContents, unlisted_text
 from fencepost.models.outstanding.outstanding_work import Stage
 from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables.alerts.open_alerts import LOG, OpenAlert
-from fencepost.runner.owner.problems import REQUIRED_WORK, Problem, late_problem_id
+from fencepost.runner.owner.problems import REQUIRED_WORK, Problem, kind_of, late_problem_id, schedule_id_of
 
 T = TypeVar("T")
 MAX_SEPARATE: Final = 5
@@ -29,13 +29,15 @@ MAX_SEPARATE: Final = 5
 MAX_LOGGED_SEPARATELY: Final = 1_000
 OTHERS: Final = "*"
 PAGE_EVERY_S: Final = 60.0
-"""Per rule and condition."""
+"""Per rule and kind of problem."""
 MAX_BACKOFF_S: Final = 900.0
 """The wait between pages about one problem that keeps growing doubles up to this."""
 REMIND_AFTER_MS: Final = 86_400_000
 RESEND_AFTER_MS: Final = 300_000
 """The same if the page may have been lost. A command, such as one that sends email, gets only one attempt."""
 MEMBERS_PER_OP: Final = 200
+CONDITION_KEYS_VERSION: Final = 13
+"""Until this cluster version, an alert's key names its kind of problem, because an owner that may return expects that."""
 _LEAST_FIXED_FIRST: Final[tuple[Ending, ...]] = ("superseded", "expired", "stopped", "paused", "removed", "resolved")
 
 
@@ -45,7 +47,7 @@ class Check:
 
     Attributes:
         endings: of the members that have ended.
-        is_decided: returns whether the absence of a condition, by name, proves anything.
+        is_decided: returns whether the absence of a kind of problem proves anything.
         seen_ms: cluster time.
         now_ms: this voter's clock, but no further ahead of cluster time than idleness explains.
     """
@@ -58,6 +60,7 @@ class Check:
     watched_s: float
     is_clock_ok: bool
     console_url: str | None
+    cluster_version: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,12 +87,12 @@ class PageDraft:
         key, contents = ConditionKey(self.op.name, self.op.namespace, self.op.subject), self.contents
         if contents is None:
             names, number, run_id, path = self.earlier_names, self.number, None, ""
-            text = unlisted_text(key, names)
+            text, severity = unlisted_text(key, names), TYPES[condition_of(key.name)].severity
         else:
             names, number = contents.names or self.earlier_names, contents.count or self.number
             run_id, path = contents.first.finding.run_id, contents.console_path
-            text = contents.text(is_reminder=self.is_reminder)
-        page = replace(self.op, severity=TYPES[key.name].severity, count=number, text=text)
+            text, severity = contents.text(is_reminder=self.is_reminder), contents.first.severity
+        page = replace(self.op, severity=severity, count=number, text=text)
         link = None if (url := self.check.console_url) is None else f"{url.rstrip('/')}/{path}"
         update = AlertUpdate(self.members, is_reminder=self.is_reminder, run_id=run_id, link=link)
         if names:
@@ -109,7 +112,7 @@ class RuleAlerts:
 
     Attributes:
         namespace: the one that the rule watches; None for all.
-        paged_s: by condition, `watched_s` of the rule's last page. It is updated.
+        paged_s: by kind of problem, `watched_s` of the rule's last page. It is updated.
         suffix: follows the subject in the key of each new alert.
         daily_pages_ms: the time of the last page about each condition that pages daily, even if its alert has ended
             since. It is updated.
@@ -125,7 +128,8 @@ class RuleAlerts:
     daily_pages_ms: dict[ConditionKey, int]
     next_page_s: float = inf
     _announced: dict[str, tuple[AlertMember, ...]] = field(default_factory=dict)
-    _announced_daily: set[ConditionKey] = field(default_factory=set)
+    _opened: set[ConditionKey] = field(default_factory=set)
+    _work_without_reminders: set[str] = field(default_factory=set)
 
     def changes(self) -> Iterator[Change]:
         """Yield new pages first, so that a limit on changes delays only the others."""
@@ -143,13 +147,12 @@ class RuleAlerts:
         for key, alert in self.alerts.items():
             if not alert.members:
                 yield from self._adopt(key, adopted[key])
-            elif self.check.is_decided(key.name):
+            elif self.check.is_decided(_kind_of_alert(key, alert)):
                 yield from self._follow(key, alert)
 
     def _note_daily_page(self, member: AlertMember, alert: OpenAlert) -> None:
         problem = self.check.problems.get(member.problem)
         if problem is not None and problem.pages_daily:
-            self._announced_daily.add(problem.key)
             self.daily_pages_ms[problem.key] = max(alert.sent_ms, self.daily_pages_ms.get(problem.key, 0))
 
     def _forget_old_pages(self) -> Iterator[Change]:
@@ -160,14 +163,16 @@ class RuleAlerts:
             yield []
 
     def _nearly_due(self) -> _Steps[dict[str, dict[str, float]]]:
-        """Return the time until the page of each problem that needs one now or soon, by condition and then by problem."""
+        """Return the time until the page of each problem that needs one now or soon, by kind and then by problem."""
         new: dict[str, dict[str, float]] = {}
         for name, problem in self.check.problems.items():
+            if problem.pages_once and problem.key.name in REQUIRED_WORK:
+                self._work_without_reminders.add(schedule_id_of(name))
             wait_s = problem.wait_s.get(self.namespace)
             if wait_s is not None and (backoff_s := self._backoff_s(name, problem)) is not None:
                 self.next_page_s = min(self.next_page_s, max(wait_s, backoff_s))
                 if wait_s <= SOON_S and backoff_s <= 0:
-                    new.setdefault(problem.conditions[0].name, {})[name] = wait_s
+                    new.setdefault(problem.conditions[0].problem, {})[name] = wait_s
             yield []
         return new
 
@@ -190,10 +195,8 @@ class RuleAlerts:
         first = problem.conditions[0]
         if first.finding.was_late and any(map(problem.continues, self._announced.get(late_problem_id(first), ()))):
             return None
-        if problem.pages_daily and self.rule != LOG:
-            return self._daily_backoff_s(problem.key)
         if not (earlier := self._announced.get(name)):
-            return 0.0
+            return self._daily_backoff_s(problem)
         if self.rule == LOG:
             return None
         seen_ms = max(each.seen_ms for each in earlier)
@@ -201,15 +204,13 @@ class RuleAlerts:
         if not has_begun_again and problem.size <= max(each.size for each in earlier):
             return None
         backoff_s = min(int(PAGE_EVERY_S) << len(earlier) - 1, MAX_BACKOFF_S)
-        return backoff_s - (self.check.now_ms - seen_ms) / 1000
+        return max(backoff_s - (self.check.now_ms - seen_ms) / 1000, self._daily_backoff_s(problem))
 
-    def _daily_backoff_s(self, key: ConditionKey) -> float | None:
-        """Like `_backoff_s`, for a problem that pages daily. The reminder of an open alert is its daily page."""
-        if key in self._announced_daily:
-            return None
-        if key not in self.daily_pages_ms:
+    def _daily_backoff_s(self, problem: Problem) -> float:
+        """Return the time until 24 hours after the last page about a problem that pages daily; otherwise 0."""
+        if not problem.pages_daily or self.rule == LOG or problem.key not in self.daily_pages_ms:
             return 0.0
-        return (self.daily_pages_ms[key] + REMIND_AFTER_MS - self.check.now_ms) / 1000
+        return (self.daily_pages_ms[problem.key] + REMIND_AFTER_MS - self.check.now_ms) / 1000
 
     def _announce(self, condition: str, waits_s: Mapping[str, float]) -> Iterator[Change]:
         """Open alerts for the due problems of a condition, after waiting briefly for those that are nearly due."""
@@ -228,21 +229,28 @@ class RuleAlerts:
             if is_gathering or self.check.watched_s < self.paged_s.get(condition, -inf) + PAGE_EVERY_S:
                 return
             self.paged_s[condition] = self.check.watched_s
-            is_first = all(key.name != condition for key in self.alerts)
+            is_first = all(_kind_of_alert(key, alert) != condition for key, alert in self.alerts.items())
             limit = MAX_SEPARATE if is_first else 1
             limit = 0 if is_outage else limit
         if len(by_key) > limit:
             by_key = {self._group_key(condition): list(waits_s)}
         for key, names in by_key.items():
-            subject = key.subject + self.suffix
-            keys = (key._replace(subject=f"{subject}#{n}" if n > 1 else subject) for n in count(1))
-            unused = next(each for each in keys if each not in self.alerts)
             members = []
             for name in names:
                 members.append(self._member(name))
                 yield []
-            page = yield from self._page(unused, names)
+            page = yield from self._page(self._take_key(key), names)
             yield self._with_members(page, members)
+
+    def _take_key(self, key: ConditionKey) -> ConditionKey:
+        """Return the key for a new alert, which no open one has."""
+        if self.check.cluster_version >= CONDITION_KEYS_VERSION:
+            key = public_key(key)
+        subject = key.subject + self.suffix
+        keys = (key._replace(subject=f"{subject}#{n}" if n > 1 else subject) for n in count(1))
+        unused = next(each for each in keys if each not in self.alerts and each not in self._opened)
+        self._opened.add(unused)
+        return unused
 
     def _have_many_keys(self, names: Iterable[str]) -> bool:
         """Return whether problems of required work have more than `MAX_SEPARATE` keys. A key has one for each stage."""
@@ -285,8 +293,9 @@ class RuleAlerts:
 
     def _needs_another_page(self, name: str, *, is_resend: bool) -> bool:
         """Return whether a problem calls for its alert's reminder, or for the resending of a page that may be lost."""
-        problem = self.check.problems.get(name)
-        return problem is None or not (problem.is_clearing or (problem.pages_once and not is_resend))
+        if (problem := self.check.problems.get(name)) is None:  # its work may be in a rerun, or no longer only late
+            return is_resend or schedule_id_of(name) not in self._work_without_reminders
+        return not problem.is_clearing and (is_resend or not problem.pages_once)
 
     def _updated(self, member: AlertMember, *, is_due: bool) -> AlertMember:
         """Return a member's current state. If its alert `is_due` to be sent again, a later page of it supersedes it."""
@@ -328,3 +337,8 @@ class RuleAlerts:
         """Return operations that store members of an alert, and notify nobody."""
         batches = batched(members, MEMBERS_PER_OP, strict=False)
         return [replace(op, update=AlertUpdate(batch)) for batch in batches]
+
+
+def _kind_of_alert(key: ConditionKey, alert: OpenAlert) -> str:
+    """An alert's members are all of one kind."""
+    return kind_of(alert.members[0].problem) if alert.members else key.name

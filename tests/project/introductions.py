@@ -24,7 +24,7 @@ below, its facts, and its sentence as `text`. The wording may change, and later 
 
 `status`, `top`, `doctor`, the console, \
 [notifications](../jobs/notifications.md#conditions) and the metric `fencepost_condition` all show the same list of \
-[conditions](glossary.md#failures). `status` prints "No action needed" only if the list has nothing but `info` entries, no failed jobs, and no work that is being retried after an error. \
+[conditions](glossary.md#failures). `status` prints "No action needed" only if the list has nothing but `info` entries, none of them is `failing`, and no work [awaits a decision](decisions.md). \
 Programs read `conditions` in \
 `fencepost status --json`. In `GET /v1/status`, only the owner includes those of workers, clocks and waiting work.
 

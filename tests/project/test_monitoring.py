@@ -132,10 +132,11 @@ def test_dashboard_panels_show_only_the_selected_cluster(tmp_path):
     metrics = sorted({name for query in QUERIES for name in re.findall(r"fencepost_\w+", query)})
     series = [
         {
-            "series": f'{name}{{{labels}, instance="a", {own}}}',
+            "series": f'{name}{{{labels}, instance="a", {own}{condition}}}',
             "values": "1x10" if name == "fencepost_owner" else "0+1x10",
         }
         for name in metrics
+        for condition in ((', condition="failing"', ', condition="outstanding"') if "condition" in name else ("",))
         for labels in ('job="fencepost-eu"', 'job="fencepost", cluster="eu"')
     ]
 

@@ -4,13 +4,10 @@ import json
 import re
 from datetime import datetime, timedelta
 
-from fencepost import conditions
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.local_times import find_offset_s
-from tests.support import incident
 from tests.support.deployments import Site
 from tests.support.occurrences import hour_of
-from tests.support.pages import page_text
 
 
 class Bank(Site):
@@ -39,10 +36,9 @@ class Bank(Site):
     def _next_hour(self):
         return hour_of(json.loads(self.cli("next demo/tick -n 1 --json"))[0]["at"])
 
-    def alert(self):
-        status = incident.client(self.owner).full_status().value
-        (problem,) = (each for each in conditions.needing_action(status) if each.name == "outstanding")
-        return page_text(problem)
+    def offers(self):
+        """Return the commands that `runs --outstanding` offers, in backticks."""
+        return " ".join(f"`{each['action']['command']}`" for each in self.outstanding() if "action" in each)
 
     def outstanding(self):
         return [row["outstanding"] for row in json.loads(self.cli("runs --outstanding --json"))]

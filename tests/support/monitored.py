@@ -39,6 +39,11 @@ def names(one):
     return sorted({each.name for each in status(one).conditions})
 
 
+def severities(one):
+    """Return the name and severity of each condition that a voter's status lists."""
+    return sorted({(each.name, each.severity) for each in status(one).conditions})
+
+
 @contextlib.asynccontextmanager
 async def monitored(*voters, console_url=None):
     """Like `running`, and give each voter a `management` with its monitor."""

@@ -106,7 +106,7 @@ def follow_the_printed_commands(shop):
     """Decide each run and occurrence by its effects, and return the commands that led to a clean status."""
     operator = Operator(shop)
     status = operator.type("fencepost status")
-    outstanding = operator.type(printed("runs --outstanding", status))
+    outstanding = operator.type("fencepost runs --outstanding")
     attested = operator.type(printed("attest", status), answer="y")
     assert f"attested {JOBS + 2} restored runs" in attested
     operator.type(printed("rerun --restored", attested))

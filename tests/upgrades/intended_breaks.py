@@ -15,6 +15,7 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         **_KILLED_PROCESSES,
         r".*(/resolve/range 200|\.resolve_range\(\))\.warnings": "no warning that `max_runs` has made needless",
         r"python fencepost\.Resolve(Range|Period)Result(\.|\((5: )?)warnings": "likewise; a period keeps its own",
+        r".*/v1/status 200\.unsuccessful_jobs\.needs_single_rerun": "a status works out no advice for each task",
         r"cli restore --freeze": "no option that has no effect",
     },
     "observed": {

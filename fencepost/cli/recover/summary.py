@@ -23,9 +23,7 @@ from fencepost.models.recovery.restored import LIST_COMMAND, attest_restored_com
 from fencepost.models.status.cluster import StatusForm
 
 MAX_LINES: Final = 20
-_ASKED_ABOUT: Final = frozenset(
-    {"unresolved", "outstanding", "unhealthy_schedules", "task_failing", "jobs_interrupted", "resolution_contradicted"}
-)
+_ASKED_ABOUT: Final = frozenset({"unresolved", "outstanding", "failing"})
 """The conditions of the work that the questions cover. Some last until a rerun has succeeded."""
 
 

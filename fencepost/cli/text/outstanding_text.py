@@ -1,4 +1,4 @@
-"""Formats outstanding work for `status`, `runs --outstanding` and `show`."""
+"""Formats outstanding work for `runs --outstanding` and `show`."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -6,35 +6,11 @@ from typing import Final
 from fencepost.cli.output import Bad, Page, Part, ShellCommand, Verbatim
 from fencepost.client.manual_reruns import combined_reruns
 from fencepost.client.records import describe_reason
-from fencepost.models.outstanding.outstanding_work import OutstandingForm, UnfinishedForm
+from fencepost.models.outstanding.outstanding_work import OutstandingForm
 from fencepost.models.queries import RunOrRange
-from fencepost.models.status.cluster import StatusForm
 
-MAX_IN_STATUS: Final = 5
 _WITHOUT_RESULT: Final = {"Unknown": "may still be running", "Quiesced": "stopped without a result"}
 _NOT_NEEDED: Final = "To resolve work that no longer has to run, write --not-needed in place of --done."
-
-
-def status_section(view: StatusForm, unfinished: UnfinishedForm | None) -> Iterator[Part]:
-    """Yield the oldest outstanding work after a blank line, or nothing if there is none."""
-    shown = view.outstanding[:MAX_IN_STATUS]
-    if not shown:
-        return
-    total = sum(view.outstanding_counts.values())
-    yield from ("", f"Outstanding occurrences: {total:,}. Oldest first:")
-    yield from items(shown)
-    if more := total - sum(each.count for each in shown):
-        yield f"`fencepost runs --outstanding` lists the other {more:,}."
-    if unfinished is not None:
-        yield f"Besides these, {unfinished.summary}."
-
-
-def queue_commands(view: StatusForm) -> Iterator[Part]:
-    """Yield the command that closes all failures of a task, for the first tasks that have one."""
-    queues = [each for each in view.outstanding_groups if each.resolve_all_command]
-    for queue in queues[:MAX_IN_STATUS]:
-        yield f"If none of the {queue.count:,} outstanding jobs of {queue.namespace}/{queue.name} is needed:"
-        yield ShellCommand(f"  {queue.resolve_all_command}")
 
 
 def listing(rows: Sequence[RunOrRange]) -> Page:

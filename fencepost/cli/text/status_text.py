@@ -1,33 +1,30 @@
 """Output of `fencepost status`: the quorum first, then problems, then details."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from fencepost.cli.output import Bad, ByDestination, Dated, Good, Page, Part, ShellCommand, Table, Warn
-from fencepost.cli.text import outstanding_text
 from fencepost.client.formatting import cell, format_slots, format_worker_scope
-from fencepost.conditions import find_conditions, health, late, summarize
-from fencepost.conditions.definition import RUN_RECOVER, Condition, show_run
+from fencepost.conditions import failing, find_conditions, health
+from fencepost.conditions.definition import RUN_RECOVER, join
 from fencepost.conditions.incidents import Incident, group_incidents
-from fencepost.conditions.restored import fold_restored
+from fencepost.conditions.pages import PageContents
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import BACKUP_GUIDE
-from fencepost.models.outstanding.outstanding_work import UnfinishedForm
 from fencepost.models.recovery.restored import attest_restored_command
 from fencepost.models.status.cluster import StatusForm, VoterForm
-from fencepost.models.wording import MAX_NAMED, abbreviate
+from fencepost.models.wording import abbreviate
 
 MAX_INSTANCES: Final = 20
 """Workers listed per credential; the rest are counted."""
+MAX_PER_TYPE: Final = 3
+"""Further problems of a type share a line."""
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
-_UNKNOWN: Final = "unresolved"
-_RESTATE_UNKNOWN: Final = frozenset({_UNKNOWN, late.NAME, "unhealthy_schedules"})
 
 
-def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_config: str | None = None) -> Page:
+def status(view: StatusForm, recovery_config: str | None = None, *, has_decisions: bool = False) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
@@ -35,17 +32,13 @@ def status(view: StatusForm, unfinished: UnfinishedForm | None = None, recovery_
     )
     footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
     short_footer = [f"Last backup: {view.backup or 'none'}. Cluster version: {view.cluster_version}."]
+    voters: list[Part] = [_voters_table(view), ""]
+    is_routine = _is_recovering(view) and health.quorum(view).available == len(view.voters)
     return [
-        *headline(view),
+        *headline(view, has_decisions=has_decisions),
         *_attestation_section(view, recovery_config),
-        ByDestination(
-            terminal=["For plain commands, see `fencepost runs --outstanding`."] if view.outstanding else [],
-            pipe=list(outstanding_text.status_section(view, unfinished)),
-        ),
-        *outstanding_text.queue_commands(view),
         "",
-        _voters_table(view),
-        "",
+        ByDestination(terminal=[] if is_routine else voters, pipe=voters),
         *_workers_section(view),
         "",
         ByDestination(terminal=short_footer if _is_recovering(view) else footer, pipe=footer),
@@ -57,29 +50,30 @@ def _is_recovering(view: StatusForm) -> bool:
     return view.owner is not None and bool(view.unresolved or view.outstanding)
 
 
-def headline(view: StatusForm) -> list[Part]:
-    """Format the owner and the quorum, then the conditions."""
+def headline(view: StatusForm, *, has_decisions: bool = False) -> list[Part]:
+    """Format the owner and the quorum, then the conditions.
+
+    Args:
+        has_decisions: work awaits a decision, although no condition may report it.
+    """
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
     # The first line reports a missing owner.
-    conditions = [each for each in fold_restored(find_conditions(view)) if each.name != "no_owner"]
-    lines = summarize(conditions)
-    problems: list[Part] = [Bad(f"- {message}") for kind, message in lines if kind.severity != "info"]
-    notes = [Warn(message) for kind, message in lines if kind.severity == "info"]
-    piped = [*problems, *notes, *describe_errors(conditions, view.errors)]
-    listed = ByDestination(terminal=list(describe_incidents(conditions, view.errors)), pipe=piped)
+    incidents = group_incidents([each for each in find_conditions(view) if each.name != "no_owner"], MAX_PER_TYPE)
+    # After a crash, a terminal leaves out the notes, which call for no action.
+    urgent = [each for each in incidents if each.at or not each.is_information] if view.unresolved else incidents
+    listed = ByDestination(terminal=list(_describe_incidents(urgent)), pipe=list(_describe_incidents(incidents)))
     if health.is_seeking_owner(view):
         return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), listed]
     if view.owner is None:
         return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), listed]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
-    verdict: Part = Good("No action needed.")
-    if any(kind.is_failed_work for kind, _ in lines):
-        verdict = Warn("Some jobs did not succeed, but too few for an alert.")
-    elif view.retrying:
-        verdict = Warn("Some work is being retried after an error.")
-    return [summary, listed] if problems else [summary, verdict, listed]
+    if has_decisions and not any(each.awaits_decision for each in incidents):
+        return [summary, listed, Warn(f"Some work was skipped or stopped, and awaits a decision. {RUN_RECOVER}")]
+    if all(each.is_information and each.name != failing.NAME for each in incidents):
+        return [summary, Good("No action needed."), listed]
+    return [summary, listed]
 
 
 def _attestation_section(view: StatusForm, recovery_config: str | None) -> Iterator[Part]:
@@ -149,14 +143,12 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
         if len(workers) > MAX_INSTANCES:
             rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
-    yield Table(headings, rows, empty="No workers.", hidden=("INCARNATION",))
+    hidden = ("INCARNATION",) if any(each.drained for each in view.workers) else ("INCARNATION", "DRAINED SINCE")
+    yield Table(headings, rows, empty="No workers.", hidden=hidden)
     scopes = list(_worker_scopes(view))
     yield ByDestination(terminal=() if _is_recovering(view) else scopes, pipe=scopes)
     if unseen := health.unseen_workers(view):
-        fix = (
-            "Start it, or run `fencepost doctor` on its host. If it is retired, use `fencepost credential revoke`,"
-            " or `fencepost drain` if its credential is file-based"
-        )
+        fix = f"Start it or, if it is retired, see {cite('docs/operate/hosts.md#remove-a-worker')}"
         yield f"{abbreviate(unseen)}: stopped, or not seen since {view.owner} took over. {fix}."
 
 
@@ -171,58 +163,24 @@ def _worker_scopes(view: StatusForm) -> Iterator[str]:
         yield f"Scope of {', '.join(credentials)}: {scope}."
 
 
-def describe_incidents(conditions: Sequence[Condition], errors: Mapping[str, str]) -> Iterator[Part]:
-    """Yield the incidents, the pointer to `recover` if any awaits a decision, and then the notes."""
-    incidents = group_incidents([each for each in conditions if not _is_note(each)], MAX_NAMED)
+def _describe_incidents(incidents: Sequence[Incident]) -> Iterator[Part]:
+    """Yield each incident with its next step. Those that await a decision share one, after the last of them."""
     undecided = [each for each in incidents if each.awaits_decision]
     for incident in incidents:
-        style = Warn if incident.causes[0].type.severity == "info" else Bad
-        text = " ".join(_messages(incident.causes, with_run=True))
-        yield Dated(incident.at, style(text)) if incident.at else style(f"- {text}")
-        yield from (f"  {each}" for each in _describe_symptoms(incident))
-        yield from describe_errors([*incident.causes, *incident.symptoms], errors)
+        contents, style = incident.contents, Warn if incident.is_information else Bad
+        text = join((contents.summary, "" if incident.awaits_decision else contents.next_step))
+        if incident.at is not None:
+            yield Dated(incident.at, style(text))
+        else:
+            yield style(text if incident.is_information else f"- {text}")
+        yield from _describe_error(contents)
+        for symptom in incident.consequences:
+            yield f"  {symptom.summary}"
+            yield from _describe_error(symptom)
         if undecided and incident is undecided[-1]:
             yield Bad(RUN_RECOVER)
-    yield from (Warn(message) for _, message in summarize(filter(_is_note, conditions)))
 
 
-def describe_errors(conditions: Sequence[Condition], errors: Mapping[str, str]) -> list[str]:
-    """Return a line for each of the first distinct errors of the conditions' runs. `errors` is keyed by run ID."""
-    # Such a condition has its error in its own sentence.
-    quoted = {errors.get(each.finding.run_id or "") for each in conditions if each.name == "task_failing"}
-    names: dict[str, dict[str, None]] = {}
-    for each in conditions:
-        error = errors.get(each.finding.run_id or "")
-        if error and error not in quoted:
-            names.setdefault(error, {})[each.names] = None
-    lines = [f"  Error of {abbreviate(list(work))}: {cell(error)}" for error, work in names.items()]
-    return lines[:MAX_NAMED]
-
-
-def _is_note(condition: Condition) -> bool:
-    """Work that is failing now is listed by its age even if it is only information, because it may be the outage."""
-    return condition.type.severity == "info" and condition.finding.at is None
-
-
-def _describe_symptoms(incident: Incident) -> Iterator[str]:
-    symptoms = incident.symptoms
-    if incident.name == _UNKNOWN:
-        if names := [each.names for each in symptoms if each.name == late.NAME]:
-            yield f"Required work is late because of this: {abbreviate(names)}."
-        symptoms = [each for each in symptoms if each.name not in _RESTATE_UNKNOWN]
-    yield from _messages(symptoms, with_run=False)
-
-
-def _messages(conditions: Sequence[Condition], *, with_run: bool) -> list[str]:
-    """Word conditions without the steps that `recover` takes over."""
-    is_alone = len(conditions) == 1
-    shortened = []
-    for each in conditions:
-        finding = each.finding
-        if is_alone and finding.summary:
-            finding = replace(finding, cause=finding.summary, label="")
-        if finding.awaits_decision and each.name != "task_failing":  # which offers one rerun for all its jobs
-            has_link = with_run and is_alone and finding.run_id
-            finding = replace(finding, next_step=f"See {show_run(finding.run_id).text}." if has_link else "")
-        shortened.append(replace(each, finding=finding))
-    return [message for _, message in summarize(shortened)]
+def _describe_error(contents: PageContents) -> list[str]:
+    error = contents.first.finding.error
+    return [f"  Error: {cell(error)}"] if error else []

@@ -12,7 +12,7 @@ from fencepost.console.panels.members import voter_rows, worker_rows
 ROWS: Final = 100
 """Workers listed unless the user asks for all."""
 _SHOWN_ELSEWHERE: Final = frozenset(
-    {"no_owner", "frozen", "backup_old", "unresolved", "unhealthy_schedules", "endpoint", "notification"}
+    {"no_owner", "frozen", "backup_old", "unresolved", "outstanding", "failing", "endpoint", "notification"}
 )
 FRESH_S: Final = 2.0
 
@@ -36,7 +36,7 @@ async def cluster(ctx: PageContext) -> Mapping[str, object]:
         "lines": shown,
         "more": len(rows) - len(shown),
         "ready": sum(row.ready for row in rows),
-        "problems": [message for kind, message in summarize(found) if kind.name not in _SHOWN_ELSEWHERE],
+        "problems": [each.message for each in summarize(found) if each.name not in _SHOWN_ELSEWHERE],
         "clock": view.clock,
         "backup_old": view.backup is None or any(each.name == "backup_old" for each in found),
         "certificate_days": min(view.certificates.values(), default=None),

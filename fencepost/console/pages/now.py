@@ -9,9 +9,7 @@ from typing import Final
 
 from fencepost.client import api
 from fencepost.client.records import AnyRun, first_due, last_attempt, schedule_of
-from fencepost.conditions import find_conditions, find_of_type, needing_action, summarize
-from fencepost.conditions.definition import parts_of
-from fencepost.conditions.retrying import WORK_RETRYING
+from fencepost.conditions import failing, find_conditions
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.dialogs.run_again import upstreams_first
@@ -67,21 +65,22 @@ async def _load_problems(ctx: PageContext) -> PageData:
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
-    conditions = needing_action(status) if status else []
+    found = find_conditions(status) if status else []
+    # Work that is being retried pages nobody at first, but may be the outage.
+    conditions = [each for each in found if each.severity != "info" or each.problem == failing.RETRIES]
     problems = fold_conditions(conditions)
+    urgent = [each for each in problems if not each.is_information]
     undecided = await load_undecided(ctx, status) if status else Undecided()
     stopped = undecided.unreported_stops(conditions)
     times = [each.at for each in (*undecided.skipped, *stopped)]
     if status:
-        times += [*problem_times(find_conditions(status)), *(each.at for each in status.outstanding)]
-    retrying = find_of_type(WORK_RETRYING, status, present=()) if status else []
+        times += [*problem_times(found), *(each.at for each in status.outstanding)]
     outstanding = upstreams_first(await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else []
     return {
         "chart": await load_chart(ctx, times),
         "undecided": undecided,
         "max_undecided": MAX_OUTSTANDING,
         "stopped": stopped,
-        "errors": status.errors if status else {},
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
         "unfinished": await ctx.count_unfinished() if status and status.outstanding else "",
@@ -92,8 +91,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "held": held,
         "cases": cases,
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
-        "retrying": [parts_of(message) for _, message in summarize(retrying)],
-        "findings": list(findings(status, problems, len(held), len(stopped), has_skips=bool(undecided.skipped)))
+        "findings": list(findings(status, urgent, len(held), len(stopped), has_skips=bool(undecided.skipped)))
         if status
         else [],
     }

@@ -13,7 +13,7 @@ from fencepost.models.common import MAX_LISTED
 from fencepost.models.status.cluster import StatusForm, TroubledForm
 
 OWN_HEADLINE: Final = frozenset({"no_owner", "frozen", "unresolved", "outstanding", "unhealthy_schedules"})
-"""Conditions that have a headline of their own."""
+"""The kinds of problem that have a headline of their own."""
 _WITHOUT_WORKERS: Final = frozenset(
     {"no_workers", "worker_out_of_contact", "worker_no_capacity", "pool_stalled", "stranded"}
 )
@@ -64,9 +64,9 @@ def findings(
         each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if (each.problem or each.by) == problem
     ]
     # Those of a namespace repeat the runs of the hosts.
-    of_hosts = (each for each in conditions if each.name == "unresolved" and not each.finding.namespace)
+    of_hosts = (each for each in conditions if each.problem == "unresolved" and not each.finding.namespace)
     unknown_runs = unknown_runs or sum(each.finding.count for each in of_hosts)
-    has_others = any(each.name not in OWN_HEADLINE for each in problems)
+    has_others = any(each.causes[0].problem not in OWN_HEADLINE for each in problems)
     if unknown_runs or has_others:
         rows = len(problems) + bool(stopped_runs)  # the stopped runs share a row
         count, noun = (rows, "problem") if has_others else (unknown_runs, "run")

@@ -20,6 +20,7 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
         state: of that run, if the others that were examined have the same state and schedule; otherwise null.
         worker: of that run's last attempt.
         is_by_default: they are one-off jobs that are required only by default.
+        has_reminders: false if the work is required only by default, and has no `once`.
     """
 
     namespace: str
@@ -37,6 +38,7 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
     state: str | None = None
     worker: str | None = None
     is_by_default: bool = False
+    has_reminders: bool = True
 
 
 class UnknownGroupForm(Struct, frozen=True, kw_only=True):
@@ -47,7 +49,10 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
         run_id: the run that was claimed last.
         claimed_at: when that was.
         worker: its worker; empty if a restore lost that.
+        pool: of that run.
+        blocked_groups: how many groups have no free slot, and one that these runs hold.
         is_by_default: they are one-off jobs that are required only by default.
+        has_reminders: false if the work is required only by default, and has no `once`.
     """
 
     namespace: str
@@ -56,4 +61,7 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
     run_id: str
     claimed_at: str
     worker: str
+    pool: str | None = None
+    blocked_groups: int = 0
     is_by_default: bool = False
+    has_reminders: bool = True

@@ -1,16 +1,14 @@
 """Outstanding work: occurrences of required work that have neither succeeded nor been resolved."""
 
-import shlex
 from typing import Final, Literal, Self, TypeAlias
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm
-from fencepost.models.outstanding.resolutions import RESOLVABLE
-from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.params import ParamValue, param_assignments
 from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, Assessment, ReasonForm
+from fencepost.models.status.latest_run import LatestRunForm
 
 Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
 """What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
@@ -139,7 +137,9 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
         worker: for `unknown`, the worker of `latest`, unless that was released.
         is_under_review: a person attested `latest` a short while ago, so it does not page yet.
         is_by_default: they are one-off jobs that are required only by default.
-        since: when the oldest outstanding work of its schedule or task was due.
+        has_reminders: false if the work is required only by default, and has no `once`.
+        since: when the first of them became outstanding; null if that is no longer on record.
+        run: how `latest` ended; null for a range.
     """
 
     namespace: str
@@ -155,16 +155,9 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
     worker: str | None = None
     is_under_review: bool = False
     is_by_default: bool = False
+    has_reminders: bool = True
     since: str | None = None
-
-    @property
-    def resolve_all_command(self) -> str | None:
-        """The command that closes a queue's failures at once; None unless several are required only by default."""
-        if not self.is_by_default or self.stage != "ended" or self.count == 1:
-            return None
-        work = f"--namespace {self.namespace} --task {shlex.quote(self.name)} --one-off --outstanding"
-        states = " ".join(f"--state {each}" for each in RESOLVABLE)
-        return format_resolve(f"{work} {states}", "not_needed")
+    run: LatestRunForm | None = None
 
 
 class UnfinishedForm(Struct, frozen=True, kw_only=True):

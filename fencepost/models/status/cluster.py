@@ -28,6 +28,7 @@ from fencepost.models.status.conditions import (
     UntrackedPodForm,
 )
 from fencepost.models.status.consoles import ConsoleForm
+from fencepost.models.status.latest_run import LatestRunForm
 
 ALLOW_POOL_HINT = (
     "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
@@ -156,25 +157,18 @@ class WorkerForm(Struct, frozen=True):
     namespaces: list[str] | UnsetType | None = UNSET
 
 
-class TroubledForm(Struct, frozen=True):
-    """An unhealthy schedule (`NAMESPACE/NAME`).
+class TroubledForm(LatestRunForm, frozen=True, kw_only=True):
+    """An unhealthy schedule (`NAMESPACE/NAME`), and the run that shows its problem.
 
     Attributes:
         by: what keeps it unhealthy: failed, unknown, missed or overdue.
         task: the Python task that it calls, if any.
         problem: as `by`, but up to date and more exact: also interrupted, recovering, blocked or behind.
         may_heal: notifications wait, because it may soon succeed by itself, or its run has just been attested.
-        run_id: the run that shows the problem, which the fields from `state` to `worker` describe.
         kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
-        exception: the class that the run's task raised, without its module.
-        never_launched: the ledger of its lost worker shows that the run never launched.
-        is_outstanding: the occurrence that shows the problem is outstanding.
         is_restored: the problem is a run that a restore left without a result.
-        ended_at: of the run, which the remaining fields describe too.
-        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
-            if that is not known.
-        failed_later: its last attempt failed, after an earlier one was lost.
-        rerun_withdrawn: its latest rerun was withdrawn before it started.
+        failures: its runs that failed or were interrupted since its last success, counted up to 100.
+        since: when the first of its unsuccessful runs finished.
     """
 
     name: str
@@ -183,25 +177,14 @@ class TroubledForm(Struct, frozen=True):
     problem: str | None = None
     may_heal: bool = False
     schedule_id: str | None = None
-    run_id: str | None = None
-    state: str | None = None
-    reason: str | None = None
-    exit_code: int | None = None
-    http_status: int | None = None
-    worker: str | None = None
     last_success: str | None = None
     kind: str = ""
     pool: str = ""
     user: str | None = None
     endpoint: str | None = None
-    exception: str | None = None
-    never_launched: bool = False
-    is_outstanding: bool = False
     is_restored: bool = False
-    ended_at: str | None = None
-    stop_cause: str | None = None
-    failed_later: bool = False
-    rerun_withdrawn: bool = False
+    failures: int = 0
+    since: str | None = None
 
 
 class HeldUpForm(Struct, frozen=True):
@@ -382,7 +365,10 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         late: required work that is unfinished after its `required_within`; long lists are truncated.
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
-        retrying: work that is being retried after an error; many schedules are truncated.
+        failing_tasks: long lists are truncated.
+        unsuccessful_jobs: of the first tasks, beginning with those that page.
+        unlisted_jobs: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding.
+        retrying: work that is being retried after an error; long lists are truncated.
         restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
@@ -446,6 +432,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     task_helpers: list[TaskHelpersForm] = []
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
+    unlisted_jobs: int = 0
     retrying: list[RetryingForm] = []
     failing_workers: list[FailingWorkerForm] = []
     outstanding: list[OutstandingForm] = []

@@ -7,6 +7,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from msgspec import Struct
 
 from fencepost.models.outstanding.resolutions import ResolutionForm
+from fencepost.models.status.latest_run import LatestRunForm
 
 Severity: TypeAlias = Literal["critical", "warning", "info"]
 JobOutcome: TypeAlias = Literal["failed", "expired", "interrupted"]
@@ -46,6 +47,7 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
         is_symptom: `caused_by` is not null.
         key: `NAME/NAMESPACE/SUBJECT`, with empty parts for null. Schedules that call one task share a key.
         caused_by: the `key` of a present condition that explains this one.
+        is_pending: it calls for no page yet, for example because the schedule's next run may succeed.
     """
 
     name: str
@@ -58,6 +60,7 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
     is_symptom: bool
     key: str = ""
     caused_by: str | None = None
+    is_pending: bool = False
 
 
 class FailingTaskForm(Struct, frozen=True):
@@ -79,28 +82,18 @@ class FailingTaskForm(Struct, frozen=True):
     since: str | None = None
 
 
-class UnsuccessfulJobsForm(Struct, frozen=True):
-    """The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
+class UnsuccessfulJobsForm(LatestRunForm, frozen=True, kw_only=True):
+    """The one-off jobs of a task that had one outcome in the last 24 hours and were not rerun, and the latest of them.
 
     Attributes:
         task: its name; `endpoint:NAME` for webhook jobs.
         outcome: `failed`, `expired` or `interrupted`.
-        run_id: the latest of them, which the fields from `state` to `worker` describe.
         has_more: counting stopped at `count`.
+        since: when the first of them finished.
         last_success: when a retained job of the task last succeeded.
-        exception: the class that the latest raised, without its module.
-        never_launched: the ledger of its lost worker shows that the latest never launched.
-        is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
-        is_outstanding: the latest is outstanding.
         is_by_default: the latest is required only by default.
-        needs_single_rerun: the latest is not idempotent and may have had an effect, so a bulk rerun passes over it.
-        only_postponed: every launch of the latest raised `RetryLater`.
         restored: how many of `count` a restore left without a result. They may never have started.
-        job_id: of the latest, which the remaining fields describe too.
-        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
-            if that is not known.
-        failed_later: its last attempt failed, after an earlier one was lost.
-        rerun_withdrawn: its latest rerun was withdrawn before it started.
+        job_id: of the latest.
     """
 
     namespace: str
@@ -109,25 +102,12 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     count: int
     run_id: str
     state: str = "Failed"
-    ended_at: str | None = None
-    reason: str | None = None
-    exit_code: int | None = None
-    http_status: int | None = None
-    worker: str | None = None
     has_more: bool = False
+    since: str | None = None
     last_success: str | None = None
-    exception: str | None = None
-    never_launched: bool = False
-    is_under_review: bool = False
-    is_outstanding: bool = False
-    needs_single_rerun: bool = False
-    only_postponed: bool = False
     is_by_default: bool = False
     restored: int = 0
     job_id: str | None = None
-    stop_cause: str | None = None
-    failed_later: bool = False
-    rerun_withdrawn: bool = False
 
 
 class RetryingForm(Struct, frozen=True, kw_only=True):
@@ -137,7 +117,8 @@ class RetryingForm(Struct, frozen=True, kw_only=True):
         task: null for a schedule.
         schedule: null for one-off jobs.
         has_more: counting stopped at `count`.
-        keeps_failing: the jobs meet the condition `retries_failing`.
+        keeps_failing: at least 10 of the jobs have been failing for 5 minutes, and none has succeeded in that time.
+        since: when the first of them failed.
         run_id: the run with the latest error, which the remaining fields describe.
         exception: the class that it raised, without its module.
         error: its exception or last line of output; null if there is none or the caller may not read it.
@@ -155,6 +136,7 @@ class RetryingForm(Struct, frozen=True, kw_only=True):
     exception: str | None
     error: str | None
     ended_at: str | None = None
+    since: str | None = None
 
 
 class ContradictedForm(Struct, frozen=True, kw_only=True):
@@ -221,6 +203,8 @@ class UnresolvedHostForm(Struct, frozen=True):
         worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
         since: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
         restored: how many of `attempts` a restore left without a result.
+        blocked_schedules: the first of the schedules in which no later run starts until these are confirmed.
+        blocked_groups: how many groups have no free slot, and one that these hold.
     """
 
     host: str | None
@@ -234,6 +218,8 @@ class UnresolvedHostForm(Struct, frozen=True):
     worker_pods: list[str] = []
     restored: int = 0
     since: str | None = None
+    blocked_schedules: list[str] = []
+    blocked_groups: int = 0
 
 
 class PastTimeoutForm(Struct, frozen=True):

@@ -76,7 +76,7 @@ from fencepost.runner.management.api.request_kinds import (
     ReadContext,
 )
 from fencepost.runner.management.api.router import Endpoint
-from fencepost.runner.management.api.status.measurements import FailureCache
+from fencepost.runner.management.api.status.failing_work import FailureCache
 from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.api.stored_results import (
     DEPENDS_ON_CALLER,

@@ -1,32 +1,68 @@
-"""Finds what a status says about a run that ended without a result, or whose rerun did not start."""
+"""Finds what a status says about an unsuccessful run."""
 
 import sqlite3
 from typing import Final
 
+from msgspec.structs import replace
+
+from fencepost.models.status.conditions import plain_reason
 from fencepost.models.status.interruptions import LOST, reported_stop_cause
+from fencepost.models.status.latest_run import LatestRunForm
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import was_attested
-from fencepost.runner.checkpoint.states.evidence import reports_of
+from fencepost.runner.checkpoint.states.evidence import exception_class, reports_of
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access.events import fact_of
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 
 _MAX_EVENTS: Final = 20
 """Only late reports and resolutions follow the event that finished a run."""
 
 
-def stop_cause_of(last: Attempt | None) -> str | None:
-    """Return why a run's last attempt stopped without a result; None if it has one, or no cause was reported."""
-    if last is None or last.state is not AttemptState.QUIESCED:
+def latest_run_form(db: sqlite3.Connection, run: Run | None, now_ms: int) -> LatestRunForm:
+    """Describe the run that stands for a problem."""
+    if run is None:
+        return LatestRunForm()
+    attempts = queries.attempts(db, run.run_id)
+    form = LatestRunForm(
+        run_id=run.run_id,
+        state=run.state.value,
+        reason=plain_reason(run.reason),
+        ended_at=None if run.ended_ms is None else format_timestamp(run.ended_ms),
+        never_launched=never_launched(queries.head(db), attempts),
+        rerun_withdrawn=was_rerun_withdrawn(db, run),
+        is_under_review=is_under_review(attempts, now_ms),
+        is_outstanding=is_outstanding(run),
+        blocks_group=_blocks_group(db, run),
+    )
+    if not attempts:
+        return form
+    last = attempts[-1]
+    return replace(
+        form,
+        exit_code=last.exit_code,
+        http_status=last.http_status,
+        exception=exception_class(last),
+        worker=last.worker,
+        stop_cause=_stop_cause(last),
+        failed_later=run.state is RunState.QUIESCED and last.state is AttemptState.FAILED,
+    )
+
+
+def _blocks_group(db: sqlite3.Connection, run: Run) -> bool:
+    if run.group_name is None or run.state not in {RunState.UNKNOWN, RunState.CANCELLING}:
+        return False
+    return Throttles.as_stored(db).is_full((run.pool, run.namespace, run.group_name))
+
+
+def _stop_cause(last: Attempt) -> str | None:
+    if last.state is not AttemptState.QUIESCED:
         return None
     return LOST if was_attested(last) else reported_stop_cause(reports_of(last))
-
-
-def failed_after_loss(run: Run | None, last: Attempt | None) -> bool:
-    """Return whether a run is Quiesced only because of an earlier attempt, so that its state hides a failure."""
-    if run is None or last is None:
-        return False
-    return run.state is RunState.QUIESCED and last.state is AttemptState.FAILED
 
 
 def was_rerun_withdrawn(db: sqlite3.Connection, run: Run | None) -> bool:

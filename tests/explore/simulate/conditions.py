@@ -5,6 +5,7 @@ a read changes a voter's timing.
 """
 
 import asyncio
+import re
 from collections import deque
 
 import msgspec
@@ -20,17 +21,22 @@ GRACE_S = 6.0
 EXPLAIN_A_STALL = frozenset(
     {
         *("no_owner", "not_ready", "frozen", "rollback", "rollback_reported", "clock_stepped", "clock_behind"),
-        *("disk_low", "disk_full", "no_workers", "pool_stalled", "pool_blocked", "stranded", "long_wait"),
+        *("disk_low", "disk_full", "no_workers", "pool_stalled", "stranded", "long_wait"),
     }
 )
 POD_REMOVAL_S = 90.0  # for a worker to ask and release the pod, and for the owner to stop listing it
 LEFT_BY_WORK = frozenset(
     {
-        *("unresolved", "unhealthy_schedules", "pool_blocked", "long_wait", "endpoint", "notification"),
+        *("unresolved", "failing schedule", "long_wait", "endpoint", "notification"),
         *("worker_failing", "backup_old"),
     }
 )
 """Conditions that healing does not undo: it neither attests nor reruns everything, nor takes back a clock leap."""
+
+
+def _name_of(condition):
+    is_of_schedule = (condition.name, condition.severity) == ("failing", "warning") and "keep" not in condition.cause
+    return "failing schedule" if is_of_schedule else condition.name
 
 
 class ConditionChecker:
@@ -98,6 +104,8 @@ class ConditionChecker:
         if status is None:
             return
         explaining = EXPLAIN_A_STALL.intersection(each.name for each in status.conditions)
+        if any(re.search("blocks.* pool |Pool .* is full", each.cause) for each in status.conditions):
+            explaining |= {"pool_blocked"}
         tolerated = max(0, usable - len(self._world.voters) // 2 - 1)
         stated = quorum(status).failures_tolerated if status.owner == status.node else 0
         self.seen |= explaining if stalled else set()
@@ -120,7 +128,7 @@ class ConditionChecker:
     def _is_true_retry(self, condition):
         """Return whether it reports a retry that the rows show. One may wait indefinitely behind an Unknown run."""
         rows = self._world.checker.rows
-        return condition.name == "work_retrying" and any(
+        return (condition.name, condition.severity) == ("failing", "info") and any(
             attempt["state"] == "Failed"
             for run_id, run in rows.runs.items()
             if run_id in condition.next_step and run["state"] in {"Pending", "Active"}
@@ -130,7 +138,7 @@ class ConditionChecker:
     def _is_true_restore(self, condition):
         """Return whether it reports restored runs, and the rows show one without a result. Healing reruns none."""
         rows = self._world.checker.rows
-        return condition.name == "restored_runs" and any(
+        return "restored run" in condition.cause and any(
             attempt["reason"] == "restored" or attempt["generation"] < rows.head["generation"]
             for run_id, run in rows.runs.items()
             if run["state"] in {"Unknown", "Cancelling", "Quiesced"}
@@ -158,7 +166,7 @@ class ConditionChecker:
                 found |= (
                     {"no status"}
                     if status is None
-                    else {each.name for each in status.conditions if not self._is_shown_by_rows(each)}
+                    else {_name_of(each) for each in status.conditions if not self._is_shown_by_rows(each)}
                     - allowed
                     - {"upgrading"}
                 )

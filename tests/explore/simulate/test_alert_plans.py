@@ -40,7 +40,7 @@ def test_a_flood_displaces_pages_under_cluster_version_5(body):
 def test_a_namespace_is_paged_for_a_run_on_a_lost_host():
     result = run("lost", "lost", "lost")
     assert result.violations == []
-    assert "(unknown)" in result.oracle.alerts["shop"][0].text
+    assert "has an unknown outcome" in result.oracle.alerts["shop"][0].text
 
 
 def test_open_alerts_follow_their_rules_to_a_new_address():

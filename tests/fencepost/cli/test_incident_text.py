@@ -1,16 +1,23 @@
 """On a terminal and in pages, an incident is one problem, with its cause and what to do."""
 
 import asyncio
+import json
+import re
 
 import pytest
+from msgspec import convert
+from msgspec.structs import replace
 
+from fencepost.cli import stdio
+from fencepost.cli.text import status_text
 from fencepost.client import api
 from fencepost.conditions import find_conditions
+from fencepost.models.status.cluster import PlacesForm, StatusForm, WorkerForm
 from fencepost.worker.protocol import Accept, Interruption, Quiet
 from tests.support.idempotent import Payouts, payout, started
 from tests.support.incident import cli_output, client
 from tests.support.pages import page_text
-from tests.support.screens import screen
+from tests.support.screens import on_terminal, screen
 
 MAX_WORDS = 150
 
@@ -76,10 +83,10 @@ def test_an_attested_schedule_is_not_listed_as_unknown():
     assert "stopped without a result" in cli_output(site.voter, ["schedules"])
 
 
-def test_a_pipe_keeps_every_condition_and_detail():
+def test_a_pipe_keeps_every_detail():
     site = killed_payout()
     status = cli_output(site.voter, ["status"])
-    assert len([line for line in status.splitlines() if line.startswith("- ") and "payout" in line]) == 4
+    assert len([line for line in status.splitlines() if line.startswith("- ") and "payout" in line]) == 1
 
 
 @pytest.mark.parametrize("command", ["show RUN", "runs", "why demo/payout", "schedules", "unknown"])
@@ -111,7 +118,7 @@ def test_an_interruption_names_its_job_and_only_its_cause(cause, has_returned):
     else:
         site.fails(failure_kind="cut_off", stop_cause=cause)
     views = [prose(site, "status"), prose(site, "show", site.run_id), prose(site, "why", "demo/order-7")]
-    for text in (*views, pages(site)["jobs_interrupted"]):
+    for text in (*views, pages(site)["outstanding"]):
         assert "order-7" in text
         assert [each for each in ("timeout", "shutdown", "kill") if each in text] == [cause], text
 
@@ -119,7 +126,7 @@ def test_an_interruption_names_its_job_and_only_its_cause(cause, has_returned):
 def test_a_page_leaves_out_a_job_id_that_could_be_an_address():
     site = started_job("ann@example.org", idempotent=False)
     site.is_cut_off()
-    assert "example" not in pages(site)["jobs_interrupted"]
+    assert "example" not in pages(site)["outstanding"]
 
 
 def test_a_job_that_was_killed_and_then_failed_shows_its_failure():
@@ -128,5 +135,61 @@ def test_a_job_that_was_killed_and_then_failed_shows_its_failure():
     site.start()
     site.fails(evidence="raised KeyError: 'iban'")
     assert site.states == ("Quiesced", "Quiesced", "Failed")
-    for text in (prose(site, "status"), pages(site)["jobs_interrupted"]):
+    for text in (prose(site, "status"), pages(site)["outstanding"]):
         assert "and then failed (raised KeyError)" in text
+
+
+def test_a_deployment_and_a_crash_fit_in_100_words_and_have_one_next_step():
+    site = Payouts()
+    asyncio.run(site.define(payout(idempotent=False), pools=[{"name": "default", "limit": 4}]))
+
+    def start_job(task, n=0):
+        body = {"namespace": "demo", "id": f"{task}-{n}", "call": {"task": task}}
+        site.run_id = asyncio.run(site.post("/v1/jobs", body))["run_id"]
+        site.start()
+
+    for task in ("refund", "export"):
+        start_job(task)
+        site.fails(failure_kind="cut_off", stop_cause="shutdown")
+    site.run_id = site.due(1)
+    site.start()
+    site.exits()
+    for n in range(3):
+        start_job("mail", n)
+        site.exits()
+    status = client(site.voter).read(api.status()).value
+    worker = WorkerForm("w1", "a", 0.5, None, False, None, [PlacesForm(None, None, 0, 8)])
+    status = replace(status, voters=[replace(status.voters[0], suffrage="voter")], workers=[worker], unheard=[])
+    page = status_text.status(replace(status, backup=status.now))
+    text = " ".join(on_terminal(80, lambda: stdio.write_stdout(stdio.render_page(page, False))).split())
+    assert len(text.split()) < 100, text
+    assert re.findall("`fencepost [^`]*`", text) == ["`fencepost recover`"]
+    assert [text.count(f"demo/{task}") for task in ("refund", "export", "mail")] == [1, 1, 1]
+    assert re.search("blocks .*demo/payout.* pool default", text)
+
+
+def test_each_error_is_printed_under_its_own_work():
+    site = Payouts()
+    for task in ("mail", "refund"):
+        site.run_id = asyncio.run(site.post("/v1/jobs", {"namespace": "demo", "id": task, "call": {"task": task}}))[
+            "run_id"
+        ]
+        site.start()
+        site.fails(tail=f"OSError: no {task}")
+    found = re.findall(r"demo/(\w+) .*\n  Error: OSError: no (\w+)", cli_output(site.voter, ["status"]))
+    assert sorted(found) == [("mail", "mail"), ("refund", "refund")]
+
+
+def test_the_status_of_the_previous_release_shows_the_same_problems():
+    """It lacks the fields that this release has added, and has conditions under other names."""
+    site = started_job(idempotent=False)
+    site.fails()
+    asyncio.run(site.define(payout(idempotent=False, required=False)))
+    site.run_id = site.due(1)
+    site.start()
+    site.is_cut_off()
+    current = asyncio.run(site.get("/v1/status"))
+    added = {"run", "has_reminders", "since", "failures", "unlisted_jobs", "conditions"}
+    previous = json.loads(json.dumps(current), object_hook=lambda each: {k: each[k] for k in each.keys() - added})
+    keys = [each.form().key for each in find_conditions(convert(previous, StatusForm)) if each.type.is_failed_work]
+    assert keys == ["outstanding/demo/pay", "failing/demo/pay"]

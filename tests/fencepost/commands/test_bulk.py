@@ -70,16 +70,6 @@ def test_lists_and_reruns_select_the_same_jobs(shop):
     assert shop.ids("Pending") == []
 
 
-def test_the_next_step_of_a_mass_failure_reruns_its_jobs_and_no_others(shop):
-    for n in range(12):
-        shop.run(shop.submit(f"shop/{n}"))
-    shop.run(shop.submit("shop/mail", "mail"))
-    shop.run(shop.submit("crm/other"))
-    (command,) = re.findall(r"fencepost rerun [^`]*24h --as-of \w+", " ".join(shop.cli("status").split()))
-    assert shop.cli(command).endswith("queued 12 reruns")
-    assert shop.ids("Failed") == ["other", "mail"]
-
-
 def test_only_the_latest_attempts_host_counts(shop):
     run_id = shop.run(shop.submit("shop/a"), "web-1")
     shop.cli(f"rerun {run_id}")

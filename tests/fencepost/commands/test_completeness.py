@@ -53,7 +53,7 @@ async def test_an_empty_list_of_outstanding_work_counts_what_has_no_result_yet()
 async def test_work_that_is_listed_is_not_counted_again():
     site = await night()
     await site.post("/v1/rerun", {"run_id": site.fail(await submit(site, "declined"))})
-    assert "Besides these, 5 other required runs are unfinished" in (await site.cli("status")).out
+    assert json.loads((await site.cli("status --json")).out)["unfinished"]["count"] == 5
     async with console((site.voter, site.follower)) as browser:
         await browser.sign_in()
         assert "5 other required runs are unfinished" in await browser.get()

@@ -5,7 +5,7 @@ from fencepost.cli.text.status_text import headline
 from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions import voters as voter_conditions
-from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.cluster import SERVE_POOL_HINT, StatusForm
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.notification_text import event_text
 from tests.support.responses import build
@@ -31,7 +31,7 @@ def status(total=3, faults=(), **fields):
 
 
 def problems(view):
-    return [(kind.name, message) for kind, message in summarize(find_conditions(view))]
+    return [(each.name, each.message) for each in summarize(find_conditions(view))]
 
 
 @pytest.mark.parametrize(
@@ -125,9 +125,9 @@ def test_healthy_states(fields):
             "`fencepost worker pools NAME",
         ),
         ({"overloaded": {"reports": "2026-01-01T00:00:00Z"}}, "overloaded", "reports (since 2026"),
-        ({"stranded": [STRANDED | {"says": str(n)} for n in range(7)]}, "stranded " * 6, "2 more"),
+        ({"stranded": [STRANDED | {"says": str(n)} for n in range(7)]}, "stranded " * 7, "cannot start: 6"),
         ({"stranded": [STRANDED | {"cause": "slots", "since": "noon"}]}, "long_wait", "since noon: 3 runs in shop"),
-        ({"troubled": [{"name": "a/b", "by": "failed"}] * 7}, "unhealthy_schedules", "a/b (failed) and 2 more"),
+        ({"troubled": [{"name": "a/b", "by": "overdue"}]}, "failing", "a/b is overdue"),
         ({"faults": [{"clock_ahead_s": -90.0}], "timing": {"clock_step_s": 5}}, "clock_skew", "1 m 30 s behind"),
         ({"backup": "2026-01-01T00:00:00Z", "now": "2026-01-04T00:00:00Z"}, "backup_old", "3 days"),
         ({"faults": [{"tzdata": "2025a"}, {"tzdata": "2026a"}]}, "tzdata_mismatch", "node2 2025a, node3 2026a"),
@@ -144,8 +144,8 @@ def test_healthy_states(fields):
         ),
         (
             {"failing_tasks": [{"namespace": "a", "task": "endpoint:shop", "failed": 2_000, "error": "run `rm -rf`"}]},
-            "task_failing",
-            "2,000 jobs of endpoint shop in a failed, the latest with: run 'rm -rf'.",
+            "failing",
+            "2,000 jobs of endpoint shop in a failed.",
         ),
         ({"consoles": [NOT_SERVING, {"is_serving": True}]}, "console_down", "at a:7501 (connection refused)"),
         ({"consoles": [NOT_SERVING, {"is_serving": None}]}, "console_down", "The console of node1"),
@@ -191,7 +191,17 @@ def test_a_notification_cannot_mention_anyone():
 def test_status_gives_no_all_clear_above_failed_jobs():
     assert headline(status())[1] == "No action needed."
     jobs = {"namespace": "shop", "task": "mail", "outcome": "failed", "count": 2, "run_id": "r1"}
-    assert plain(headline(status(unsuccessful_jobs=[jobs]))).splitlines()[1:] == [
-        "Some jobs did not succeed, but too few for an alert.",
-        "2 jobs of task mail in shop failed in the last 24 hours. See `fencepost show r1`.",
-    ]
+    text = plain(headline(status(unsuccessful_jobs=[jobs])))
+    assert ("No action needed" in text, "2 jobs" in text, "`fencepost recover`" in text) == (False, True, True)
+
+
+def test_status_gives_no_all_clear_while_work_awaits_a_decision():
+    text = plain(headline(status(), has_decisions=True))
+    assert ("No action needed" in text, "`fencepost recover`" in text) == (False, True)
+
+
+@pytest.mark.parametrize(("absent", "advises_pools"), [([], True), (["w2"], False)])
+def test_a_pool_whose_worker_was_only_stopped_gets_no_advice_on_pools(absent, advises_pools):
+    group = STRANDED | {"cause": "pool", "subject": "gpu", "says": SERVE_POOL_HINT, "absent_workers": absent}
+    view = status(workers=[{"pools": ["default"]}], waiting_pools=["gpu"], stranded=[group], unheard=absent)
+    assert any("worker pools" in message for _, message in problems(view)) is advises_pools

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.cli.text import schedule_text
 from fencepost.conditions import TYPES
-from fencepost.conditions.definition import Condition, Finding
+from fencepost.conditions.definition import Condition, Finding, condition_of
 from fencepost.console.panels.problems import fold_conditions
 from fencepost.models.schedules import ScheduleForm
 from fencepost.models.status.conditions import ConditionKey
@@ -22,6 +22,7 @@ from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.console import console
 from tests.support.jobs import submit
 from tests.support.management import INSPECTOR, VIEWER, decoded
+from tests.support.required import JOB, schedule, site_with
 
 
 def section(page, name):
@@ -30,7 +31,7 @@ def section(page, name):
 
 
 def condition(name, subject, caused_by=None):
-    return Condition(TYPES[name], Finding("", subject), caused_by)
+    return Condition(TYPES[condition_of(name)], Finding("", subject, problem=name), caused_by)
 
 
 def fail_jobs(driver, count):
@@ -107,7 +108,7 @@ async def test_the_error_of_a_job_that_awaits_a_retry_is_on_the_overview_and_in_
         page = await (await site.sign_in()).text()
         tasks = (await site.get("jobs")).partition('class="rows tasks"')[2].partition("</table>")[0]
     assert section(page, "verdict").startswith("Some work is being retried after an error")
-    assert "task charge in demo is being retried. Latest error: OSError: &lt;key&gt;" in section(page, "retrying")
+    assert re.search("charge in demo is being retried.* OSError: &lt;key&gt;.* began", section(page, "needs"))
     assert "OSError: &lt;key&gt; expired" in tasks
 
 
@@ -185,3 +186,17 @@ async def test_a_schedule_whose_lost_run_is_retried_has_no_unknown_outcome():
     async with console(voters) as site:
         await site.sign_in()
         assert "Its run is no longer Unknown" in await site.get("schedules/demo/tick")
+
+
+async def test_a_problem_is_dated_by_its_first_failure_and_not_by_its_due_time():
+    work = await site_with(schedule(required=False))
+    overdue = (await work.post("/v1/jobs", JOB))["run_id"]
+    for minute in range(1, 7):
+        work.fail(work.due(minute))
+    work.fail(overdue)
+    work.clock.now_ms += 8_000
+    async with console((work.voter, work.follower), now_ms=lambda: work.clock.now_ms) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        needs = section(await (await site.sign_in()).text(), "needs")
+    assert re.search("1 run began 8 s ago", needs), needs
+    assert re.search("6 runs of demo/payout.* 1 schedule began 5 min 8 s ago", needs), needs

@@ -2,6 +2,7 @@
 
 import asyncio
 import html
+import json
 import re
 
 import pytest
@@ -74,8 +75,8 @@ async def test_a_followers_status_gets_the_owners_advice(work, is_running):
         site.voters.unreachable.add(work.voter.node.name)
         await site.sign_in()
         page = listed(await site.get())
-    printed = await asyncio.to_thread(cli_output, work.follower, ["status"])
-    assert "role follower" in printed
+    printed = await asyncio.to_thread(cli_output, work.follower, ["status", "--json"])
+    assert json.loads(printed)["role"] == "follower"
     assert ("act/rerun" in page, f"fencepost rerun {work.failed}" in printed) == (not is_running, not is_running)
     assert ("last seen running" in page, "last seen running" in printed) == (is_running, is_running)
 
@@ -88,7 +89,7 @@ async def test_a_followers_status_says_what_it_cannot_know_while_the_owner_does_
         site.voters.unreachable.add(work.voter.node.name)
         await site.sign_in()
         page = listed(await site.get())
-    printed = await asyncio.to_thread(cli_output, work.follower, ["status"])
+    printed = await asyncio.to_thread(cli_output, work.follower, ["status", "--json"])
     assert "act/rerun" not in page
     assert "fencepost rerun" not in printed
     assert "Only the owner knows" in page

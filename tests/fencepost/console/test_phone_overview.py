@@ -34,13 +34,9 @@ async def test_problems_have_working_links_instead_of_commands_and_run_ids():
     async with console(incident.voters(six_problems().db)) as site:
         overview = await (await site.sign_in()).text()
         assert not re.search(r"fencepost |[0-9a-f]{8}-", section(overview, "verdict") + section(overview, "needs"))
-        for label, listed, other in (
-            ("preview their rerun", "order-11", "order-13"),
-            ("the others", "order-13", "order-11"),
-        ):
-            path = re.search(rf'href="[./]*([^"]+)">{label}<', overview)[1].replace("&amp;", "&")
-            jobs = await site.get(path)
-            assert (listed in jobs, other in jobs) == (True, False)
+        path = re.search(r'href="[./]*([^"]+)">Rerun …<', overview)[1].replace("&amp;", "&")
+        jobs = await site.get(path)
+        assert ("order-11" in jobs, "order-13" in jobs) == (True, False)
 
 
 async def test_each_problem_is_a_row_with_a_count_an_age_and_one_button():
@@ -49,11 +45,11 @@ async def test_each_problem_is_a_row_with_a_count_an_age_and_one_button():
         needs = (await (await site.sign_in()).text()).partition('id="needs"')[2].partition("</section>")[0]
         cells = [each.partition("</details>")[2] for each in needs.split('<li class="problem">')[1:]]
         assert [words(each) for each in cells] == [
-            "12 jobs latest 0 s ago Rerun …",
-            "2 jobs latest 0 s ago Was it done?",
+            "2 jobs began 0 s ago Was it done?",
+            "12 jobs began 0 s ago Rerun …",
             "1 run began 20 min 40 s ago What to do",
             "1 run began 31 min 33 s ago What to do",
-            "1 schedule latest 1 h 12 min ago Show the run",
+            "1 schedule began 1 h 12 min ago Show the run",
             "1 ongoing Cluster",
         ]
         for row, work in zip(cells[2:4], ("media/transcode", "ops/nightly-backup"), strict=True):
@@ -66,11 +62,11 @@ async def test_the_advice_of_a_problem_stays_open_through_a_live_update():
     driver = six_problems()
     async with console(incident.voters(driver.db)) as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
-        await window.click("text=A failing task")
+        await window.click("text=jobs of task shop.send-receipt")
         run_id = submit(driver, "order-14", call=TaskTarget("shop.send-receipt")).detail["run_id"]
         driver.finish(run_id, driver.launch(run_id), succeeded=False, reason="raised", exit_code=None)
         await window.wait_for_selector(".figures:has-text('13 jobs')")
-        assert await window.locator("text=preview their rerun").is_visible()
+        assert await window.locator("details[open] >> text=Open the list").is_visible()
 
 
 @pytest.mark.host

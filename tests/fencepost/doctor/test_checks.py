@@ -386,7 +386,7 @@ async def test_a_condition_is_reported_once_although_it_grows_between_two_creden
         return client(Probe(outcome="answered", status=200, body=status | {"failing_tasks": tasks}))
 
     findings = evaluate([seeing(charge=904), seeing(charge=905, mail=10)])
-    assert [each.says.partition(" in ")[0] for each in findings if each.check == "task_failing"] == [
+    assert [each.says.partition(" in ")[0] for each in findings if each.check == "failing"] == [
         "904 jobs of task charge",
         "10 jobs of task mail",
     ]
@@ -402,7 +402,7 @@ async def test_an_applications_failed_jobs_fail_only_a_strict_check(strict, verd
     def check(**changes):
         return evaluate([client(Probe(outcome="answered", status=200, body=status | changes))], strict=strict)
 
-    failing = [each for each in check() if each.check == "task_failing"]
+    failing = [each for each in check() if each.check == "failing"]
     assert ([each.verdict for each in failing], summary in as_page(failing)[-1]) == ([verdict], True)
     assert {each.check: each.verdict for each in check(clock="clock_stepped")}["clock_stepped"] == "wrong"
 
@@ -417,4 +417,4 @@ async def test_retries_fail_a_strict_check_only_once_they_keep_failing(name, str
     work |= dict.fromkeys(("schedule", "reason", "exit_code", "exception", "error"))
     status["retrying"] = [work | {"keeps_failing": name == "retries_failing"}]
     findings = evaluate([client(Probe(outcome="answered", status=200, body=status))], strict=strict)
-    assert [each.verdict for each in findings if each.check == name] == [verdict]
+    assert [each.verdict for each in findings if each.check == "failing"] == [verdict]

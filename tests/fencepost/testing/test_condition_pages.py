@@ -1,7 +1,9 @@
 """The test client records the pages of a rule with `on = ["condition"]`."""
 
 import json
+import re
 from datetime import UTC, datetime, timedelta
+from itertools import count, pairwise
 
 import pytest
 
@@ -37,9 +39,10 @@ def test_work_that_succeeds_pages_nobody(client):
     assert pages(client) == []
 
 
-def test_a_failed_payment_pages_within_minutes_and_daily_until_it_is_resolved(client):
+@pytest.mark.parametrize("settings", [{"required": True}, {"once": {"id": "pay", "per": "month"}}], ids=str)
+def test_a_failed_payment_pages_within_minutes_and_daily_until_it_is_resolved(client, settings):
     register_payment(fails=True)
-    client.put_schedule("hr/pay", task="pay", cron="0 9 5 * *")
+    client.put_schedule("hr/pay", task="pay", cron="0 9 5 * *", **settings)
     client.advance("65m")
     (page,) = pages(client)
     assert "Required work is outstanding: hr/pay" in page
@@ -90,13 +93,70 @@ def test_the_example_in_the_manual_passes():
     assert len(client.webhooks) == 1
 
 
-@pytest.mark.parametrize("first_error", [fencepost.RetryLater(1), OSError()], ids=["RetryLater", "OSError"])
-def test_a_page_suggests_effects_only_if_an_attempt_did_more_than_postpone_itself(client, first_error):
-    @fencepost.task("mail", idempotent=True, retry={"attempts": 2})
-    def mail(run: fencepost.Run):
-        raise first_error if run.attempt == 1 else fencepost.RetryLater(1)
+def times_of(texts):
+    return [datetime.fromisoformat(re.search(r"As of (\S+Z)", each)[1]) for each in texts]
 
-    client.submit_many({str(n): fencepost.call(mail) for n in range(10)}, namespace="hr", required=False)
-    client.advance("20m")
-    (page,) = pages(client)
-    assert ("had effects" in page) is isinstance(first_error, OSError)
+
+def test_a_month_of_an_ignored_mail_queue_pages_only_for_new_failures(client):
+    """A mail bounces every 16 hours for ten days, and once more later. A daily cleanup fails once."""
+    start, bounces = client.now, []
+
+    @fencepost.task("mail")
+    def mail():
+        bounces.append(client.now)
+        raise fencepost.PermanentError("bounced")
+
+    @fencepost.task("cleanup")
+    def cleanup():
+        assert client.now > start + timedelta(days=1)
+
+    client.put_schedule("shop/cleanup", task="cleanup", cron="0 3 * * *")
+    for hour in (*range(1, 240, 16), 600):
+        client.submit("mail", namespace="shop", id=f"m{hour}", at=start + timedelta(hours=hour))
+    client.advance("30d")
+
+    sent = [line for each in pages(client) for line in each.splitlines() if line.startswith("Critical")]
+    assert not [each for each in sent if "Still open" in each]
+    assert len([each for each in sent if "shop/cleanup" in each]) == 1
+    paged = times_of(each for each in sent if "shop/mail" in each)
+    assert (len(bounces), len(paged)) == (16, 12)
+    for earlier, later in pairwise(paged):
+        assert later - earlier >= timedelta(hours=24)
+        assert any(earlier < each <= later for each in bounces)
+    assert all(any(timedelta() <= at - each <= timedelta(hours=24) for at in paged) for each in bounces)
+
+
+def test_a_slow_rerun_of_work_that_is_required_by_default_brings_no_reminder(client):
+    @fencepost.task("pay", retry={"attempts": 2})
+    def pay(run: fencepost.Run):
+        raise fencepost.RetryLater(3_600) if run.attempt == 2 else fencepost.PermanentError("declined")
+
+    client.put_schedule("hr/pay", task="pay", cron="0 9 5 * *")
+    client.advance("2d")
+    (run,) = client.runs("hr/pay")
+    client.rerun(run.run_id)
+    client.advance("30m")
+    assert (client.get_run(run.run_id).state, len(pages(client))) == ("Pending", 1)
+
+
+@pytest.mark.parametrize(
+    ("cron", "settings", "failures", "expected"),
+    [
+        ("0 * * * *", {}, 1, 0),
+        ("0 * * * *", {}, 2, 1),
+        ("0 * * * *", {"expect": "1d"}, 2, 1),
+        ("0 * * * *", {"required": True}, 1, 1),
+        ("0 1-23/2 * * *", {}, 1, 1),
+    ],
+    ids=str,
+)
+def test_a_schedule_that_runs_again_within_an_hour_gets_a_second_chance(client, cron, settings, failures, expected):
+    runs = count(1)
+
+    @fencepost.task("sync")
+    def sync():
+        assert next(runs) > failures
+
+    client.put_schedule("shop/sync", task="sync", cron=cron, **settings)
+    client.advance("150m")
+    assert len([each for each in pages(client) if each.startswith(("Warning", "Critical"))]) == expected

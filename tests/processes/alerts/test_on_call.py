@@ -107,8 +107,8 @@ def test_pages_and_their_commands(shop, tmp_path):
     cluster.processes["worker2"].wait(90)
     cluster.start("worker2", options=("--tasks", "shop"))
     texts = (
-        "shop/sync (blocked)",
-        "1 job of task export in shop was interrupted",
+        "shop/sync is blocked",
+        "shop/export (job e). The latest run was interrupted",
         "jobs of task refund in shop failed or expired",
     )
     pages = [page_with(each) for each in texts]
@@ -118,10 +118,13 @@ def test_pages_and_their_commands(shop, tmp_path):
     for command in re.findall(r"`fencepost ([^`]+)`", " ".join(pages)):
         expected = 2 if command == "recover" else 0  # it needs a terminal
         assert cluster.cli(*shlex.split(command)).returncode == expected, command
+    assert (
+        cluster.cli(*shlex.split("rerun --namespace shop --task refund --state Failed --state Skipped")).returncode == 0
+    )
     for each in (
-        "Paused: unhealthy schedules (shop/payout; run ",
-        "Resolved: a failing task",
-        "Resolved: unhealthy schedules (shop/sync; run ",
+        "Paused: failing work (shop/payout; run ",
+        "Resolved: failing work (shop/refund",
+        "Resolved: failing work (shop/sync; run ",
     ):
         page_with(each)
     assert sorted(map(int, (tmp_path / "refunds").read_text().split())) == list(range(12))

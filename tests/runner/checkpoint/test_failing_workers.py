@@ -9,8 +9,8 @@ from itertools import count
 import pytest
 
 from fencepost.runner.checkpoint.tables.status import failing_workers
-from fencepost.runner.checkpoint.tables.status.failures import find_failures
 from tests.support.checkpoint import owned_checkpoint
+from tests.support.failing_work import find_failures
 from tests.support.inserted_rows import insert_attempt, insert_run, spec
 from tests.support.management import NOW_MS
 
@@ -23,7 +23,7 @@ NOISE = {
 
 @pytest.mark.parametrize("noise", NOISE)
 def test_other_work_does_not_hide_a_failing_worker_or_its_recovery(monkeypatch, noise):
-    monkeypatch.setattr(failing_workers, "_OLDER_FAILURES", 300)
+    monkeypatch.setattr(failing_workers, "_OLDER_SLICES", 1)
     monkeypatch.setattr(failing_workers, "_MAX_VERDICT_ROWS", 200)
     db, times_ms, payout, found = owned_checkpoint().db, count(NOW_MS), spec("shop", "payout"), None
 

@@ -2,15 +2,18 @@
 
 import asyncio
 from random import Random
+from unittest.mock import patch
 
 import pytest
 from msgspec import structs
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, RewindClock, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.management.api.schedules.schedule_list import ScheduleList, scan_counts
+from fencepost.runner.owner import rule_alerts
 from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnEvents, Retry
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget, WebhookTarget
 from tests.runner.management.alerts.test_condition_monitor import HOUR_MS, MAIL, failing, submit
@@ -58,7 +61,7 @@ async def test_a_page_is_enough_to_start_work_and_is_repeated_daily_until_a_paus
     (run_id,) = await start(one, "payout", key="b")
     (page,) = await serve(worker, 50, failing(worker))
     link = f"https://console.example/runs/{run_id}"
-    for part in ("demo/payout failed (exit code 1)", "T12:00:00Z", f"`fencepost show {run_id}`", link):
+    for part in ("demo/payout failed (exit code 1)", "T12:00:00Z", "`fencepost recover`", link):
         assert part in text(page)
     assert (page["links"][0]["href"], "s3cret" in str(page)) == (link, False)
     (reminder,) = await next_day(one, worker)
@@ -86,7 +89,7 @@ async def test_pages_name_the_exception_and_an_ending_repeats_the_names(one, wor
     assert "s3cret" not in str(pages)
     await one.runner.submit(Delete(operation("delete"), "demo", "report"))
     (end,) = await serve(worker, 90)
-    assert text(end).startswith(f"Removed: unhealthy schedules (demo/report; run {run_id} raised SMTPException).")
+    assert text(end).startswith(f"Removed: failing work (demo/report; run {run_id} raised SMTPException).")
 
 
 @scenario
@@ -98,6 +101,7 @@ async def test_the_page_for_unknown_runs_names_their_work_worker_and_latest_run(
     await serve(worker, 1, losing)
     (run_id,) = await submit(one, 1)
     (page,) = await serve(worker, 90, losing)
+    assert "later runs of demo/invoices" in text(page)
     assert page["payload"]["summary"] == "Critical: 2 runs with an unknown outcome on w1: demo/mail, demo/invoices"
     assert f"The latest is run {run_id}. Workers: w1." in text(page)
 
@@ -111,7 +115,7 @@ async def test_stranded_work_names_the_absent_workers_that_may_serve_it(one, wor
     await one.apply(tick("invoices", 86_400, target=TaskTarget("send")))
     (page,) = await serve(worker, 400)
     assert page["payload"]["summary"].endswith("(demo/invoices) cannot start: worker shop is absent")
-    assert "Start or replace it. Meanwhile, no connected worker has the task send." in text(page)
+    assert "Start it. Meanwhile, no connected worker has the task send." in text(page)
     await one.runner.submit(Delete(operation("delete"), "demo", "invoices"))
     (end,) = await serve(worker, 120)
     assert text(end).startswith("Removed: work that no worker can run (demo/invoices; absent workers: shop).")
@@ -147,9 +151,9 @@ async def test_one_interrupted_job_pages_without_advising_a_rerun_and_expires(on
     (run_id,) = await submit(one, 1)
     report = Quiet(**worker._of(run_id, 1), interrupted=Interruption("unknown", one.clock.wall_ms()))
     (page,) = await serve(worker, 70, lambda _: worker.report(report))
-    assert ("check its effects" in text(page), "rerun" in text(page)) == (True, False)
+    assert ("wholly or in part" in text(page), "rerun" in text(page)) == (True, False)
     (end,) = await next_day(one, worker)
-    assert text(end).startswith(f"Expired: interrupted jobs (demo/mail; run {run_id}).")
+    assert text(end).startswith(f"Expired: work that needs a decision (demo/mail; run {run_id}).")
 
 
 @scenario
@@ -158,7 +162,7 @@ async def test_a_hung_run_is_listed_and_cancelling_it_resolves_nothing_until_a_s
     await serve(worker, 25)
     claim = await worker.launched()
     (page,) = await serve(worker, 120, lambda _: asyncio.sleep(0))
-    assert "demo/tick (blocked)" in text(page)
+    assert "demo/tick is blocked" in text(page)
     db, now_ms = one.log.db, one.clock.wall_ms()
     listing = ScheduleList(OPERATOR, "", "troubled", 0, lambda *_, **__: None, now_ms)
     assert [each.stalled for each in slices.complete(db, listing.scan_page(("", ""), 9)).rows] == ["blocked"]
@@ -177,7 +181,7 @@ async def test_a_flapping_schedule_keeps_one_alert(one, worker):
     await one.apply(tick(every_s=45, retry=Retry(1)))
     results = iter("FFSSFFSSFFSS")
     pages = await serve(worker, 12 * 45 + 5, failing(worker, lambda: next(results) == "F"))
-    assert alerts(pages) == [("trigger", "demo/unhealthy_schedules/tick")]
+    assert alerts(pages) == [("trigger", "demo/failing/tick")]
 
 
 @scenario
@@ -197,7 +201,7 @@ async def test_a_mass_failure_beyond_every_list_limit_is_one_page_and_hides_noth
     (page,) = await serve(worker, 60, failing(worker))
     assert ("and 225 more" in text(page), status(one).truncated) == (True, ["troubled"])
     await start(one, "z", key="b")
-    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/unhealthy_schedules/z")]
+    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/failing/z")]
 
 
 @scenario
@@ -206,14 +210,15 @@ async def test_a_task_that_keeps_failing_pages_once(one, worker):
     for n in range(12):
         await submit(one, 12, f"b{n}-")
         pages += await serve(worker, 20, failing(worker, lambda: next(turns) % 3 == 0))
-    assert alerts(pages) == [("trigger", "demo/task_failing/mail")]
+    assert alerts(pages) == [("trigger", "demo/failing/mail")]
 
 
 @scenario
 async def test_alerts_from_before_an_upgrade_resolve_and_stop_hiding_problems(one, worker):
     group = [f"s{n}" for n in range(6)]
     await start(one, *group)
-    pages = await serve(worker, 70, failing(worker))
+    with patch.object(rule_alerts, "CONDITION_KEYS_VERSION", VERSION + 1):
+        pages = await serve(worker, 70, failing(worker))
     one.log.db.execute("DELETE FROM alert_members")  # releases before 0.5.0 stored none
     (again,) = await serve(worker, 20)
     assert (again["dedup_key"], again["payload"]["custom_details"]["count"]) == (pages[0]["dedup_key"], 6)
@@ -292,7 +297,7 @@ async def test_a_day_old_alert_is_superseded_by_a_later_one_which_stays_open(one
     assert second["dedup_key"] == first["dedup_key"] + "#2"
     (end,) = await next_day(one, worker, hours=13)
     assert (end["event_action"], end["dedup_key"]) == ("resolve", first["dedup_key"])
-    assert (text(end).partition(":")[0], names(one)) == ("Superseded", ["task_failing"])
+    assert (text(end).partition(":")[0], names(one)) == ("Superseded", ["failing"])
     (last,) = await next_day(one, worker, hours=12)
     assert (last["dedup_key"], text(last).partition(":")[0]) == (second["dedup_key"], "Expired")
 
@@ -307,7 +312,7 @@ async def test_a_relapse_pages_however_many_jobs_succeeded_before_it(one, worker
     pages += await serve(worker, 90, failing(worker))
     await submit(one, 10, "again")
     pages += await serve(worker, 90, failing(worker))
-    assert alerts(pages) == [("trigger", "demo/task_failing/mail"), ("trigger", "demo/task_failing/mail#2")]
+    assert alerts(pages) == [("trigger", "demo/failing/mail"), ("trigger", "demo/failing/mail#2")]
 
 
 @scenario
@@ -317,7 +322,7 @@ async def test_an_earlier_stray_failure_does_not_hide_an_outage(one, worker):
     await submit(one, 120, "good")
     assert pages + await serve(worker, 60) == []
     await submit(one, 10, "bad")
-    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/task_failing/mail")]
+    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/failing/mail")]
 
 
 @pytest.mark.parametrize("ending", ["Resolved", "Removed", "Expired"])
@@ -344,7 +349,7 @@ def test_a_stalled_pool_is_not_resolved_by_losing_its_work(ending):
 async def test_a_page_about_work_that_cannot_start_has_a_next_step(one, worker):
     await submit(one, 1, task="renamed")
     (page,) = await serve(worker, 350)
-    assert "`fencepost runs --namespace demo --state Pending`" in text(page)
+    assert "`fencepost docs incidents/troubleshooting" in text(page)
 
 
 @scenario
@@ -404,7 +409,7 @@ async def test_pages_that_expired_before_and_after_a_clock_rewind_are_each_sent_
         await asyncio.sleep(240)
 
     async def count_pages_of(name):
-        return alerts(await serve(worker, 1_200)).count(("trigger", f"demo/unhealthy_schedules/{name}"))
+        return alerts(await serve(worker, 1_200)).count(("trigger", f"demo/failing/{name}"))
 
     await one.apply(structs.replace(rule(), deadline_s=120), key="short deadline")
     await next_day(one, worker)

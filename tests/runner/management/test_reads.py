@@ -339,7 +339,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "untracked_pods", "unapplied", "refused_definitions", "in_kubernetes", "restored",
         "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca", "consoles",
         "late", "unknown_required", "unpaged_namespaces", "contradicted", "unresolved_hosts", "past_timeout", "leftover_work", "task_helpers", "failing_tasks", "retrying", "failing_workers", "quotas", "notifies_conditions", "checked_at",
-        "outstanding", "outstanding_counts", "outstanding_groups", "forgotten_ids", "errors",
+        "outstanding", "outstanding_counts", "outstanding_groups", "forgotten_ids", "errors", "unlisted_jobs",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
     linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None, "tzdata": None}

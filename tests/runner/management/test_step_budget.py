@@ -21,7 +21,6 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import event_queue
 from fencepost.runner.checkpoint.tables.alerts.notifications import batch_of
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS
-from fencepost.runner.checkpoint.tables.status.failures import find_failures
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.outstanding.stopped_work import MAX_EXAMINED, notes_on, notes_on_removal
 from fencepost.runner.management.api.alerts import condition_monitor
@@ -32,6 +31,7 @@ from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.notification_drafts import read_drafts
 from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
 from fencepost.runner.owner.turn_view import MAX_CLOSING
+from tests.support.failing_work import find_failures
 from tests.support.large_site import large_site, name_of, run_of, undoing_changes
 from tests.support.management import OPERATOR, RECOVERY, TOKENS, decoded
 from tests.support.required import DAY_MS, schedule

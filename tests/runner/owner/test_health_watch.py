@@ -73,7 +73,9 @@ def test_no_step_of_a_comparison_grows_with_the_number_of_problems(customers):
     status = build(StatusForm, {"cluster_version": VERSION, "clock": "ok", "now": "1970-01-03T00:00:00Z"})
     load = ("unhealthy_schedules", "demo", "load")
     loads = [
-        Condition(TYPES[load[0]], Finding("Failed.", "load", "demo", schedule_id=f"load{n}", names=f"demo/load{n}"))
+        Condition(
+            TYPES["failing"], Finding("Failed.", "load", "demo", load[0], schedule_id=f"load{n}", names=f"demo/load{n}")
+        )
         for n in range(customers)
     ]
     payments = [

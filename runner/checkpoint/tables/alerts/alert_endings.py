@@ -8,7 +8,7 @@ from typing import Final
 
 from fencepost.models.status.conditions import JobOutcome
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
-from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import queries
@@ -74,9 +74,17 @@ def _of_jobs(
     run, since_ms = queries.run(db, member.example), member.seen_ms - unsuccessful_jobs.WINDOW_MS
     if run is not None and run.ended_ms is None:
         return None
+    if "interrupted" in outcomes and _has_recent_interruption(run, now_ms):
+        return None  # a later job of its task is outstanding, and stands for both
     is_left = unsuccessful_jobs.latest(db, task, outcomes, (since_ms, now_ms))
     is_closed = run is not None and (run.state is RunState.SUCCEEDED or is_resolved(run))
     return "resolved" if is_closed and not is_left else "expired"
+
+
+def _has_recent_interruption(run: Run | None, now_ms: int) -> bool:
+    if run is None or run.state not in {RunState.QUIESCED, RunState.UNKNOWN} or run.cancelled or is_resolved(run):
+        return False
+    return now_ms - (run.ended_ms or 0) <= unsuccessful_jobs.WINDOW_MS
 
 
 def _of_retries(db: sqlite3.Connection, task: str, member: AlertMember, now_ms: int) -> Ending | None:
@@ -178,4 +186,4 @@ _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], 
     "unresolved": _of_unknown_runs,
     "past_timeout": _of_unknown_runs,
 }
-"""By condition. The others concern the cluster, and are fixed once they are absent."""
+"""By `Finding.problem`. The others concern the cluster, and are fixed once they are absent."""

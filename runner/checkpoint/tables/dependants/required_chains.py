@@ -2,9 +2,11 @@
 
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
+import heapq
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 from typing import Final
 
 from fencepost.runner.checkpoint.states.lateness import DEFAULT_WITHIN_MS
@@ -75,9 +77,10 @@ def shortest_limit_ms(db: sqlite3.Connection) -> int:
     return DEFAULT_WITHIN_MS if row is None else min(DEFAULT_WITHIN_MS, int(row[0]) * 1_000)
 
 
-def namespaces(db: sqlite3.Connection) -> list[str]:
-    """Return the namespaces that have a schedule, or retain a job, that declares `required`, in order."""
-    return sorted({*_namespaces_of_kind(db, 0), *_namespaces_of_kind(db, LISTENS_OF_JOB)})
+def namespaces(db: sqlite3.Connection) -> Iterator[str]:
+    """Yield the namespaces that have a schedule, or retain a job, that declares `required`, in order."""
+    merged = heapq.merge(_namespaces_of_kind(db, 0), _namespaces_of_kind(db, LISTENS_OF_JOB))
+    return (namespace for namespace, _ in groupby(merged))
 
 
 def _namespaces_of_kind(db: sqlite3.Connection, listens: int) -> Iterator[str]:

@@ -3,19 +3,22 @@
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from fencepost.models.status.conditions import JobOutcome
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery.restored import IS_RESTORED
-from fencepost.runner.checkpoint.tables.schema import ABANDONED_JOB, FAILED_JOB, HAS_EXPIRED, JOB_RUN, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import ABANDONED_JOB, FAILED_JOB, HAS_EXPIRED, JOB_TASK
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 
 WINDOW_MS: Final = 86_400_000
 MAX_COUNTED: Final = 10_000
 MIN_COUNTED: Final = 1_000
 _MAX_COUNT_ROWS: Final = 50_000
 """Per search. After this many, further tasks are counted only up to `MIN_COUNTED`."""
+_ROWS_PER_TASK: Final = 20
+"""The cost of a task's seeks."""
 FAILURES: Final[tuple[JobOutcome, ...]] = ("failed", "expired")
 
 _ABANDONED: Final = f"FROM runs INDEXED BY runs_abandoned_jobs WHERE {ABANDONED_JOB} AND {HAS_EXPIRED}"
@@ -28,10 +31,6 @@ _RESTORED: Final = (
     f"SELECT SUM(is_restored) FROM (SELECT {IS_RESTORED} AS is_restored {_FROM['interrupted']} = ?"
     " AND ended_ms BETWEEN ? AND ? LIMIT ?)"
 )
-_LAST_SUCCESS: Final = (
-    f"SELECT MAX(ended_ms) FROM runs INDEXED BY job_runs_by_task WHERE {JOB_RUN} AND {JOB_TASK} = ?"
-    " AND state = 'Succeeded' AND ended_ms <= ?"
-)
 
 
 class UnsuccessfulJobs(NamedTuple):
@@ -41,6 +40,7 @@ class UnsuccessfulJobs(NamedTuple):
         key: NAMESPACE/TASK, or NAMESPACE/endpoint:NAME.
         has_more: counting stopped at `number`.
         restored: how many of those a restore left without a result.
+        first_ms: when the first of them finished.
         run_id: of the latest, which the later fields describe.
     """
 
@@ -49,32 +49,42 @@ class UnsuccessfulJobs(NamedTuple):
     number: int
     has_more: bool
     restored: int
-    last_success_ms: int | None
+    first_ms: int
     run_id: str
     ended_ms: int
-    state: str
-    reason: str | None
+    is_outstanding: bool
 
 
-def count_by_task(db: sqlite3.Connection, now_ms: int) -> Iterator[UnsuccessfulJobs]:
-    """Yield every task and outcome that has a job within `WINDOW_MS`."""
-    counted, span_ms = 0, (now_ms - WINDOW_MS, now_ms)
+def scan_by_task(now_ms: int) -> Sliced[list[UnsuccessfulJobs]]:
+    """Return every task and outcome that has a job within `WINDOW_MS`."""
+    db = yield
+    found, counted, rows = list[UnsuccessfulJobs](), 0, 0
     for outcome, source in _FROM.items():
         key = ""
-        while (row := db.execute(f"SELECT {JOB_TASK} {source} > ? ORDER BY 1 LIMIT 1", (key,)).fetchone()) is not None:
+        while row := db.execute(f"SELECT {JOB_TASK} {source} > ? ORDER BY 1 LIMIT 1", (key,)).fetchone():
             key, limit = row[0], MAX_COUNTED if counted < _MAX_COUNT_ROWS else MIN_COUNTED
-            for run_id, ended_ms in latest(db, key, [outcome], span_ms):
-                query = f"SELECT COUNT(*) FROM (SELECT 1 {source} = ? AND ended_ms BETWEEN ? AND ? LIMIT ?)"
-                (number,) = db.execute(query, (key, *span_ms, limit)).fetchone()
-                counted += number
-                restored = 0
-                if outcome == "interrupted" and queries.head(db).generation > 1:
-                    (restored,) = db.execute(_RESTORED, (key, *span_ms, limit)).fetchone()
-                state, reason = db.execute("SELECT state, reason FROM runs WHERE run_id = ?", (run_id,)).fetchone()
-                (success_ms,) = db.execute(_LAST_SUCCESS, (key, now_ms)).fetchone()
-                yield UnsuccessfulJobs(
-                    key, outcome, number, number == limit, restored, success_ms, run_id, ended_ms, state, reason
-                )
+            if (jobs := _count(db, key, outcome, now_ms, limit)) is not None:
+                found.append(jobs)
+                counted += jobs.number
+            if (rows := rows + _ROWS_PER_TASK + (jobs.number if jobs else 0)) >= INDEX_SLICE_ROWS:
+                db, rows = (yield), 0
+    return found
+
+
+def _count(db: sqlite3.Connection, key: str, outcome: JobOutcome, now_ms: int, limit: int) -> UnsuccessfulJobs | None:
+    span_ms = now_ms - WINDOW_MS, now_ms
+    if not (newest := latest(db, key, [outcome], span_ms)):
+        return None
+    ((run_id, ended_ms),) = newest
+    in_span = f"SELECT ended_ms {_FROM[outcome]} = ? AND ended_ms BETWEEN ? AND ? LIMIT ?"
+    number, first_ms = db.execute(f"SELECT COUNT(*), MIN(ended_ms) FROM ({in_span})", (key, *span_ms, limit)).fetchone()
+    restored = 0
+    if outcome == "interrupted" and queries.head(db).generation > 1:
+        (restored,) = db.execute(_RESTORED, (key, *span_ms, limit)).fetchone()
+    (revision,) = db.execute("SELECT outstanding_revision FROM runs WHERE run_id = ?", (run_id,)).fetchone()
+    return UnsuccessfulJobs(
+        key, outcome, number, number == limit, restored, first_ms, run_id, ended_ms, revision is not None
+    )
 
 
 def latest(

@@ -8,7 +8,8 @@ write of work that is not required would have to evaluate them, and they could n
 
 import heapq
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections import Counter
+from collections.abc import Collection
 from contextlib import ExitStack, closing
 from itertools import islice
 from typing import Final, NamedTuple
@@ -19,6 +20,7 @@ from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.slices import AFTER_ALL, INDEX_SLICE_ROWS, Sliced
 
 TASK_PREFIX: Final = "task:"
 """Precedes a task's name, or `endpoint:NAME`, in the `work` of a one-off job. A schedule's `work` is its ID."""
@@ -53,6 +55,10 @@ _REVISION_OF_TOTAL: Final = (
 _VERSIONS_AFTER: Final = (
     f"SELECT namespace, work, group_concat(count || '@' || ({_REVISION_OF_TOTAL})) FROM outstanding_totals AS totals"
     " WHERE (namespace, work) > (?, ?) GROUP BY namespace, work ORDER BY namespace, work LIMIT ?"
+)
+_TOTALS_AFTER: Final = (
+    "SELECT namespace, work, stage, count FROM outstanding_totals WHERE (namespace, work, stage) > (?, ?, ?)"
+    " AND namespace <= ? ORDER BY namespace, work, stage LIMIT ?"
 )
 _SINCE_MS: Final = (
     "SELECT at_ms FROM events WHERE revision >= (SELECT MIN(revision) FROM outstanding INDEXED BY outstanding_by_revision"
@@ -122,16 +128,25 @@ def record_at(db: sqlite3.Connection, key: RunCursor) -> Run | SkipRange:
     return record
 
 
-def groups(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Iterator[Group]:
-    """Yield the groups of these namespaces, or of all, lazily and in a fixed order."""
-    query = "SELECT namespace, work, stage, count FROM outstanding_totals WHERE namespace = ? ORDER BY work, stage"
-    for namespace in namespaces_with_work(db, namespaces):
-        with closing(db.execute(query, (namespace,))) as rows:
-            yield from (Group(*row) for row in rows)
+def scan_groups(namespaces: Collection[str] | None, limit: int) -> Sliced[tuple[list[Group], dict[str, int]]]:
+    """Return the first groups of these namespaces, or of all, and the exact number of occurrences in each namespace."""
+    first, counts = list[Group](), Counter[str]()
+    spans = [("", AFTER_ALL)] if namespaces is None else [(each, each) for each in sorted(namespaces)]
+    for first_namespace, last_namespace in spans:
+        after, is_full = (first_namespace, "", ""), True
+        while is_full:
+            db = yield
+            rows = db.execute(_TOTALS_AFTER, (*after, last_namespace, INDEX_SLICE_ROWS)).fetchall()
+            first += (Group(*row) for row in rows[: limit - len(first)])
+            for namespace, work, stage, count in rows:
+                counts[namespace] += count
+                after = namespace, work, stage
+            is_full = len(rows) == INDEX_SLICE_ROWS
+    return first, dict(counts)
 
 
 def groups_of_work(db: sqlite3.Connection, namespace: str, work: str) -> list[Group]:
-    """Return the groups of one schedule or task, in the order of `groups`."""
+    """Return the groups of one schedule or task, ordered by stage."""
     query = f"SELECT namespace, work, stage, count FROM outstanding_totals WHERE {_OF_WORK} ORDER BY stage"
     return [Group(*row) for row in db.execute(query, (namespace, work))]
 
@@ -147,12 +162,6 @@ def since_ms(db: sqlite3.Connection, group: Group) -> int:
     return 0 if row is None else int(row[0])
 
 
-def first_of_work(db: sqlite3.Connection, group: Group) -> Run | SkipRange:
-    """Return the oldest record of a group's schedule or task. The group must not be empty."""
-    query = f"SELECT {_KEY} FROM outstanding INDEXED BY outstanding_of_work WHERE {_OF_WORK} ORDER BY {_KEY} LIMIT 1"
-    return record_at(db, RunCursor(*db.execute(query, (group.namespace, group.work)).fetchone()))
-
-
 def namespaces_with_work(db: sqlite3.Connection, namespaces: Collection[str] | None) -> list[str]:
     """Return those of these namespaces, or of all, that have outstanding work, ordered by name."""
     if namespaces is not None:
@@ -163,12 +172,6 @@ def namespaces_with_work(db: sqlite3.Connection, namespaces: Collection[str] | N
     while (namespace := db.execute(query, (namespace,)).fetchone()[0]) is not None:
         found.append(namespace)
     return found
-
-
-def count_by_namespace(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:
-    """Return the exact number of outstanding occurrences in each namespace that has some."""
-    query = "SELECT SUM(count) FROM outstanding_totals WHERE namespace = ?"
-    return {each: db.execute(query, (each,)).fetchone()[0] for each in namespaces_with_work(db, namespaces)}
 
 
 def stages_of_work(db: sqlite3.Connection, namespace: str, work: str) -> set[Stage]:
@@ -216,12 +219,15 @@ def oldest(
     work: str | None = None,
 ) -> list[RunCursor]:
     """Return the keys of the oldest entries past a cursor, in these namespaces or in all, and optionally of one `work`."""
+    after = after or RunCursor(-1, 0, "")
+    if namespaces is None and work is None:
+        query = f"SELECT {_KEY} FROM outstanding WHERE ({_KEY}) > (?, ?, ?) ORDER BY {_KEY} LIMIT ?"
+        return [RunCursor(*row) for row in db.execute(query, (after.at_ms, after.rank, after.id, limit))]
     index, of_work = ("outstanding_by_time", "") if work is None else ("outstanding_of_work", "AND work = :work")
     query = (
         f"SELECT {_KEY} FROM outstanding INDEXED BY {index} WHERE namespace = :namespace {of_work}"
         f" AND ({_KEY}) > (:at_ms, :rank, :id) ORDER BY {_KEY}"
     )
-    after = after or RunCursor(-1, 0, "")
     values = {"work": work, "at_ms": after.at_ms, "rank": after.rank, "id": after.id}
     with ExitStack() as stack:
         cursors = [

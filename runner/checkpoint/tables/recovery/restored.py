@@ -31,7 +31,7 @@ A rerun that was withdrawn, cancelled or superseded before it launched does not 
 """
 PREDATES_RESTORE: Final = "attempts.generation < (SELECT generation FROM head)"
 IS_RESTORED: Final = f"(({AWAITS_DECISION}) OR EXISTS ({_HAS_ATTEMPT} AND {ATTESTABLE} AND {PREDATES_RESTORE}))"
-"""SQL: the condition `restored_runs` counts the run."""
+"""SQL: the status counts the run among the restored ones."""
 
 _IS_REPEATABLE: Final = (
     "runs.idempotent IS 1 AND NOT runs.cancelled AND NOT runs.closed"

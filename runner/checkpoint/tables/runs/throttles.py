@@ -83,6 +83,12 @@ class Throttles:
             return by_rate if by_rate.free < room.free else room
         return room
 
+    def is_full(self, group: GroupKey) -> bool:
+        """Return whether a group's runs hold all the slots that its pool gives it."""
+        throttle = self.by_pool.get(group[0])
+        limit = None if throttle is None else throttle.group_limit
+        return limit is not None and grouped.count_holders(self._db, group) >= limit
+
     def exhausted(self, pool: str, namespace: str, group: str | None) -> Room | None:
         """Return a limit that allows this work no claim now; None if there is none."""
         rooms = (UNLIMITED if group is None else self.of_group((pool, namespace, group)), self.of_pool(pool))

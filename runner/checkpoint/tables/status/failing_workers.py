@@ -17,6 +17,7 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from fencepost.runner.checkpoint.tables.schema import FAILED_ATTEMPT, JOB_RUN, JOB_TASK, RUN_TASK
+from fencepost.runner.checkpoint.tables.slices import Sliced, batches
 from fencepost.runner.ids import is_worker_listed
 
 WINDOW_MS: Final = 900_000
@@ -29,8 +30,9 @@ _SUCCESSES_PER_STREAK_RUN: Final = 50
 """A worker with many successes needs a longer streak of failures."""
 _NEWEST_FAILURES: Final = 500
 """Read by every search, and kept for each work and worker."""
-_OLDER_FAILURES: Final = 2_500
-"""Read per search, continuing where the last one stopped."""
+_OLDER_SLICES: Final = 5
+"""Of the same size. Each search reads them, continuing where the last one stopped."""
+_WORKS_PER_SLICE: Final = 10
 _SUCCESS_SAMPLE: Final = 1_000
 _MAX_VERDICT_ROWS: Final = 10_000
 """Per search. Further work keeps its earlier verdict, and goes first in the next search."""
@@ -92,51 +94,60 @@ class _Work:
 
 
 class WorkerSearch:
-    """Keeps the failures and verdicts that one search has no time to read again.
-
-    Attributes:
-        rows_read: the approximate cost of the last search.
-        is_complete: every failure has been read, and its work has a verdict.
-    """
+    """Keeps the failures and verdicts that one search has no time to read again. Searches may overlap."""
 
     def __init__(self) -> None:
         self._works: dict[tuple[str, str], _Work] = {}  # by namespace and name; the oldest verdict first
         self._read_until = (0, "", 0)
-        self.rows_read, self.is_complete = 0, True
+        self._rows_read = 0
 
-    def advance(self, db: sqlite3.Connection, now_ms: int) -> list[FailingWorker]:
-        """Continue the search at a bounded cost, and return all failing workers."""
+    def scan(self, now_ms: int) -> Sliced[tuple[list[FailingWorker], int, bool]]:
+        """Continue the search. Return all failing workers, the rows read, and whether all work has a verdict."""
+        db = yield
         if self._read_until[0] > now_ms:  # the clock was rewound
             self._works, self._read_until = {}, (0, "", 0)
-        since_ms = now_ms - WINDOW_MS
-        self._read_failures(db, since_ms)
-        undrained = db.execute(_UNDRAINED, (since_ms,)).fetchall() if self._works else []
-        max_rows = self.rows_read + _MAX_VERDICT_ROWS
-        for key in list(self._works):
-            if self.rows_read >= max_rows:
+        since_ms, rows_before = now_ms - WINDOW_MS, self._rows_read
+        has_more = self._read_newest(db, since_ms)
+        for _ in range(_OLDER_SLICES):
+            if has_more:
+                has_more = self._read_older((yield), since_ms)
+        max_rows = self._rows_read + _MAX_VERDICT_ROWS
+        for keys in batches(list(self._works), _WORKS_PER_SLICE):
+            if self._rows_read >= max_rows:
                 break
-            work = self._works.pop(key)
-            work.blamed = self._judge(db, key, work, since_ms, undrained)
-            if work.failures:
-                self._works[key] = work
-        self.is_complete &= all(work.blamed is not None for work in self._works.values())
-        return sorted(each for work in self._works.values() for each in work.blamed or ())
+            db = yield
+            undrained = db.execute(_UNDRAINED, (since_ms,)).fetchall()
+            for key in keys:
+                if self._rows_read < max_rows and (work := self._works.pop(key, None)) is not None:
+                    work.blamed = self._judge(db, key, work, since_ms, undrained)
+                    if work.failures:
+                        self._works[key] = work
+        blamed = sorted(each for work in self._works.values() for each in work.blamed or ())
+        is_complete = not has_more and all(work.blamed is not None for work in self._works.values())
+        return blamed, self._rows_read - rows_before, is_complete
 
-    def _read_failures(self, db: sqlite3.Connection, since_ms: int) -> None:
-        start = (since_ms, "", 0)
-        newest, older = db.execute(_NEWEST_FAILED, (*start, _NEWEST_FAILURES)).fetchall(), list[Any]()
-        if len(newest) < _NEWEST_FAILURES:  # these are all, so forget the expired and pruned ones at once
-            keys = {row[-2:] for row in newest}
+    def _read_newest(self, db: sqlite3.Connection, since_ms: int) -> bool:
+        """Return whether there are older failures."""
+        rows = db.execute(_NEWEST_FAILED, (since_ms, "", 0, _NEWEST_FAILURES)).fetchall()
+        if len(rows) < _NEWEST_FAILURES:  # these are all, so forget the expired and pruned ones at once
+            keys = {row[-2:] for row in rows}
             self._works = {
                 key: _Work(old.schedule_id, {}, old.blamed) for key, old in self._works.items() if key in keys
             }
-        else:
-            older = db.execute(_OLDEST_FAILED, (*max(start, self._read_until), _OLDER_FAILURES)).fetchall()
-            self._read_until = older[-1][:3] if older else self._read_until
-        self.rows_read, self.is_complete = 2 * (len(newest) + len(older)), len(older) < _OLDER_FAILURES
-        for ended_ms, run_id, _, worker, schedule_id, namespace, name in (*newest, *older):
+        return self._keep(rows)
+
+    def _read_older(self, db: sqlite3.Connection, since_ms: int) -> bool:
+        rows = db.execute(_OLDEST_FAILED, (*max((since_ms, "", 0), self._read_until), _NEWEST_FAILURES)).fetchall()
+        self._read_until = rows[-1][:3] if rows else self._read_until
+        return self._keep(rows)
+
+    def _keep(self, rows: Sequence[Any]) -> bool:
+        """Store failures, and return whether they filled their slice."""
+        self._rows_read += 2 * len(rows)
+        for ended_ms, run_id, _, worker, schedule_id, namespace, name in rows:
             work = self._works.setdefault((namespace, name), _Work(schedule_id))
             work.failures.setdefault(worker, set()).add(_Result(worker, ended_ms, run_id))
+        return len(rows) == _NEWEST_FAILURES
 
     def _judge(
         self,
@@ -154,7 +165,7 @@ class WorkerSearch:
             if (recent := [each for each in results if each.ended_ms >= since_ms])
         }
         failures = sorted((each for results in work.failures.values() for each in results), key=by_time, reverse=True)
-        self.rows_read += 1 + len(failures)
+        self._rows_read += 1 + len(failures)
         if all(len(results) < MIN_FAILED_RUNS for results in work.failures.values()):
             return []
         name = key[1].removeprefix("endpoint:").removeprefix("schedule:")
@@ -167,10 +178,10 @@ class WorkerSearch:
         values = {"key": "/".join(key), "namespace": key[0], "work": key[1], "schedule_id": schedule_id}
         found = set[_Result]()
         for query in _SUCCESSES:
-            self.rows_read, old = self.rows_read + 3, 0
+            self._rows_read, old = self._rows_read + 3, 0
             with closing(db.execute(f"{query} LIMIT {_SUCCESS_SAMPLE}", values)) as rows:
                 for worker, ended_ms, run_id in rows:
-                    self.rows_read += 1 + (worker is not None)
+                    self._rows_read += 1 + (worker is not None)
                     if worker is not None and (ended_ms or 0) >= since_ms:
                         found.add(_Result(worker, ended_ms, run_id))
                     elif (old := old + (worker is not None)) == _OLD_SUCCESSES:

@@ -1,4 +1,4 @@
-"""Finds tasks whose jobs fail in large numbers, and adds the result of the search for `failing_workers`.
+"""The account of the one-off jobs that are failing, and of the workers that fail them.
 
 Only failures are indexed. Successes are sampled, so the cost does not depend on how many runs are retained.
 """
@@ -19,10 +19,12 @@ from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import (
     MAX_COUNTED,
     WINDOW_MS,
     UnsuccessfulJobs,
-    count_by_task,
     latest,
+    scan_by_task,
 )
 from fencepost.runner.checkpoint.tables.schema import JOB_TASK, RUN_TASK
+from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.checkpoint.tables.status import retrying
 from fencepost.runner.checkpoint.tables.status.failing_workers import (
     MAX_SUCCESSES_PER_FAILURE,
     FailingWorker,
@@ -76,48 +78,66 @@ class Verdict(NamedTuple):
 
 @dataclass(slots=True)
 class Failures:
-    """The result of one search.
+    """The result of one search. Its keys are NAMESPACE/TASK.
 
     Attributes:
+        jobs: by outcome, the latest first.
+        retried: for each task that has jobs in a retry, whether they `keeps_failing`.
         rows_read: its approximate cost.
-        verdicts: by NAMESPACE/TASK, of those with `MIN_FAILED_JOBS`; the oldest verdict first.
+        verdicts: of the tasks with `MIN_FAILED_JOBS`; the oldest verdict first.
         worker_search: continued by the next search.
         is_complete: every task and worker that needs a verdict has one.
     """
 
-    jobs: list[UnsuccessfulJobs] = field(default_factory=list)
-    tasks: list[FailingTask] = field(default_factory=list)
+    jobs: dict[str, list[UnsuccessfulJobs]] = field(default_factory=dict)
+    tasks: dict[str, FailingTask] = field(default_factory=dict)
+    retried: dict[str, bool] = field(default_factory=dict)
     workers: list[FailingWorker] = field(default_factory=list)
     rows_read: int = 0
     verdicts: dict[str, Verdict] = field(default_factory=dict)
     worker_search: WorkerSearch = field(default_factory=WorkerSearch)
     is_complete: bool = True
 
+    @property
+    def paging(self) -> list[str]:
+        """The tasks that call for a page, other than for their outstanding jobs."""
+        interrupted = (
+            each.key
+            for jobs in self.jobs.values()
+            for each in jobs
+            if each.outcome == "interrupted" and not each.is_outstanding
+        )
+        keep_failing = (key for key, keeps_failing in self.retried.items() if keeps_failing)
+        return list(dict.fromkeys((*self.tasks, *interrupted, *keep_failing)))
 
-def find_failures(db: sqlite3.Connection, now_ms: int, previous: Failures | None = None) -> Failures:
-    """Search the recent failures of all namespaces, at a bounded cost."""
-    found = Failures(jobs=sorted(count_by_task(db, now_ms), key=lambda each: (each.key, -each.ended_ms)))
-    found.rows_read = sum(10 + each.number // 10 for each in found.jobs)
+
+def scan_failures(now_ms: int, previous: Failures) -> Sliced[Failures]:
+    """Search the recent failures of all namespaces."""
+    found = Failures(worker_search=previous.worker_search)
+    found.workers, worker_rows, knows_workers = yield from found.worker_search.scan(now_ms)
+    # A job that uses up its attempts meanwhile is then found by one of the two.
+    found.retried = yield from retrying.scan_tasks(now_ms)
     counts, latest_failure = Counter[str](), dict[str, UnsuccessfulJobs]()
-    for each in (each for each in found.jobs if each.outcome in FAILURES):
-        counts[each.key] += each.number
-        latest_failure.setdefault(each.key, each)
+    for each in sorted((yield from scan_by_task(now_ms)), key=lambda each: (each.key, -each.ended_ms)):
+        found.jobs.setdefault(each.key, []).append(each)
+        found.rows_read += 10 + each.number // 10
+        if each.outcome in FAILURES:
+            counts[each.key] += each.number
+            latest_failure.setdefault(each.key, each)
     wanted = {key: each for key, each in latest_failure.items() if counts[key] >= MIN_FAILED_JOBS}
-    found.verdicts = {key: each for key, each in (previous.verdicts if previous else {}).items() if key in wanted}
+    found.verdicts = {key: each for key, each in previous.verdicts.items() if key in wanted}
     max_rows = found.rows_read + _MAX_SAMPLE_ROWS
     for key in [*(key for key in wanted if key not in found.verdicts), *found.verdicts]:
         if found.rows_read < max_rows:
+            db = yield
             found.verdicts[key] = _judge(db, wanted[key], counts[key], now_ms, found)
-    found.is_complete = len(found.verdicts) == len(wanted)
     for key, count in counts.items():
         verdict = found.verdicts.get(key, Verdict())
         if count >= MANY_FAILED_JOBS or verdict.is_failing:
             namespace, _, task = key.partition("/")
-            found.tasks.append(FailingTask(namespace, task, count, latest_failure[key].run_id, verdict.since_ms))
-    search = found.worker_search = (previous or found).worker_search
-    found.workers = search.advance(db, now_ms)
-    found.rows_read += search.rows_read
-    found.is_complete &= search.is_complete
+            found.tasks[key] = FailingTask(namespace, task, count, latest_failure[key].run_id, verdict.since_ms)
+    found.rows_read += worker_rows + 5 * len(found.retried)
+    found.is_complete = knows_workers and len(found.verdicts) == len(wanted)
     return found
 
 
@@ -141,7 +161,7 @@ def _relapse_ms(
     """
     failures_ms, results, successes, old_rows = list[int](), 0, 0, 0
     # Jobs finish out of order, so the latest failure need not be the last in the history.
-    last_id, _ = max(latest(db, jobs.key, FAILURES, (0, jobs.ended_ms), _FAILURE_SAMPLE))
+    last_id, _ = max(latest(db, jobs.key, FAILURES, (0, jobs.ended_ms), _FAILURE_SAMPLE), default=("", 0))
     with closing(db.execute(_HISTORY, (*jobs.key.split("/", 1), last_id))) as rows:
         for run_id, state, ended_ms in rows:
             cost.rows_read, old_rows = cost.rows_read + 1, old_rows + (earlier is None or run_id < earlier.run_id)
@@ -166,6 +186,8 @@ def _had_high_rate(db: sqlite3.Connection, key: str, now_ms: int, cost: Failures
     The median keeps an outage visible after the task has gone back to an occasional failure.
     """
     failed = [run_id for run_id, _ in latest(db, key, FAILURES, (now_ms - WINDOW_MS, now_ms), MANY_FAILED_JOBS)]
+    if len(failed) < MIN_FAILED_JOBS:  # some were rerun or resolved since they were counted
+        return False
     offsets = sorted({0, max(0, len(failed) - _FAILURE_SAMPLE) // 2})
     samples = [(sorted(failed[each : each + _FAILURE_SAMPLE]), MAX_SUCCESSES_PER_FAILURE) for each in offsets]
     samples += [(each, _BURST_SUCCESSES_PER_FAILURE) for each in _bursts(sorted(failed))]

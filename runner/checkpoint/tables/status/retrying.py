@@ -4,17 +4,19 @@
 
 import sqlite3
 from collections.abc import Collection, Iterator
-from typing import Final, Literal
+from typing import Final
 
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.states.retried_error import retried_error
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, RETRY_GROUP, RETRYING
+from fencepost.runner.checkpoint.tables.slices import Sliced
 
 MIN_FAILING_JOBS: Final = 10
 FAILING_FOR_MS: Final = 300_000
 MAX_COUNTED: Final = 1_000
+_TASKS_PER_SLICE: Final = 50
 
 _BY_FIRST_ERROR: Final = f"FROM runs INDEXED BY runs_by_first_error WHERE {RETRYING} AND {RETRY_GROUP}"
 _BY_LAST_ERROR: Final = f"FROM runs INDEXED BY runs_by_last_error WHERE {RETRYING} AND {RETRY_GROUP}"
@@ -37,16 +39,35 @@ def group_of_task(task: str) -> str:
     return f"task/{task}"
 
 
-def groups(
-    db: sqlite3.Connection, kind: Literal["task", "schedule"], namespaces: Collection[str] | None
-) -> Iterator[str]:
-    """Yield each `RETRY_GROUP` that has a run, in these namespaces or, for None, in all."""
-    prefixes = [f"{kind}/"] if namespaces is None else [f"{kind}/{name}/" for name in sorted(namespaces)]
-    for prefix in prefixes:
-        row = db.execute(_NEXT_GROUP, (prefix,)).fetchone()
-        while row is not None and row[0].startswith(prefix):
-            yield row[0]
-            row = db.execute(_NEXT_GROUP, (row[0],)).fetchone()
+def schedule_groups(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Iterator[str]:
+    """Yield the `RETRY_GROUP` of each schedule that has a run, in these namespaces or, for None, in all."""
+    for prefix in ["schedule/"] if namespaces is None else [f"schedule/{name}/" for name in sorted(namespaces)]:
+        group = prefix
+        while (group := _next_group(db, group)).startswith(prefix):
+            yield group
+
+
+def scan_tasks(now_ms: int) -> Sliced[dict[str, bool]]:
+    """Return each NAMESPACE/TASK that has jobs in a retry, and whether it `keeps_failing`."""
+    db = yield
+    found, prefix = dict[str, bool](), group_of_task("")
+    group = prefix
+    while (group := _next_group(db, group)).startswith(prefix):
+        task = group.removeprefix(prefix)
+        found[task] = keeps_failing(db, task, now_ms)
+        if len(found) % _TASKS_PER_SLICE == 0:
+            db = yield
+    return found
+
+
+def _next_group(db: sqlite3.Connection, after: str) -> str:
+    row = db.execute(_NEXT_GROUP, (after,)).fetchone()
+    return "" if row is None else str(row[0])
+
+
+def first_error_ms(db: sqlite3.Connection, group: str) -> int | None:
+    found: int | None = db.execute(f"SELECT MIN(first_error_ms) {_BY_FIRST_ERROR} = ?", (group,)).fetchone()[0]
+    return found
 
 
 def count(db: sqlite3.Connection, group: str, limit: int, *, failed_after_ms: int = -1) -> int:

@@ -5,9 +5,8 @@ gets a note instead, because only a person can check its effects. `advice.rerun.
 """
 
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable
 from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
 from msgspec import UNSET, UnsetType
@@ -20,7 +19,6 @@ from fencepost.models.outstanding.resolutions import Outcome
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.periods import period_label
 from fencepost.models.rerun.verdicts import NEVER_LAUNCHED, Assessment, ReasonForm
-from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import plain_reason
 from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.apply.rerun.follow_edit import has_earlier_definition
@@ -54,7 +52,6 @@ from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.offers import offer
 from fencepost.runner.management.advice.once import period_holders
 from fencepost.runner.management.advice.once.once_evidence import once_decides
-from fencepost.runner.management.advice.outstanding.outstanding_lists import OutstandingPage
 from fencepost.runner.management.advice.outstanding.skip_times import first_backfilled_ms, nth_occurrence_ms
 from fencepost.runner.management.advice.ports import UNSENT, IsStillRunning
 from fencepost.runner.management.advice.rerun.known_repeats import (
@@ -74,8 +71,6 @@ from fencepost.runner.management.forms.interruptions import was_rerun_withdrawn
 from fencepost.runner.shifted_runs import shifted_to
 from fencepost.worker.protocol import TaskTarget
 
-MAX_ITEMS: Final = 20
-MAX_GROUPS: Final = 100
 FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
@@ -132,34 +127,6 @@ That advice examines every dependant, so working it out again for each of them w
 def without_polls(*_: object) -> bool:
     """An `IsStillRunning` for readers that know no workers."""
     return False
-
-
-def with_outstanding(
-    db: sqlite3.Connection,
-    form: StatusForm,
-    namespaces: Collection[str] | None,
-    wall_ms: int,
-    is_running: IsStillRunning,
-) -> StatusForm:
-    """Add the totals of outstanding work, its oldest occurrences and its first groups to a status."""
-    counts = outstanding_rows.count_by_namespace(db, namespaces)
-    if not counts:
-        return form
-    keys = outstanding_rows.oldest(db, namespaces, MAX_ITEMS + 1)
-    groups = list(islice(outstanding_rows.groups(db, namespaces), MAX_GROUPS + 1))
-    is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
-    now_ms = max(wall_ms, queries.head(db).now_ms)
-    records = [outstanding_rows.record_at(db, key) for key in keys[:MAX_ITEMS]]
-    upstreams, version = UpstreamAdvice(), form.cluster_version
-    describe_alone = partial(describe, db, is_running=is_running, version=version, upstreams=upstreams)
-    page = OutstandingPage(db, records, describe_alone)
-    return replace(
-        form,
-        outstanding=[item for item in map(page.describe, records) if item],
-        outstanding_counts=counts,
-        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], now_ms, is_running, version, upstreams)),
-        truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
-    )
 
 
 def describe_if_outstanding(
@@ -537,27 +504,6 @@ def _still_waits(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange, at
     return coverage.classify(db, queries.head(db), schedule, at_ms).launch is not Launch.NEVER
 
 
-def group_forms(
-    db: sqlite3.Connection,
-    groups: Iterable[Group],
-    now_ms: int,
-    is_running: IsStillRunning,
-    version: int,
-    upstreams: UpstreamAdvice,
-) -> Iterator[OutstandingGroupForm]:
-    """Describe those of these groups that still exist, with a few seeks each."""
-    for group in groups:
-        if (newest := outstanding_rows.newest(db, group)) is None:
-            continue
-        revision, record = newest
-        commit = Commit.read_only(db, 0, version)
-        (schedule,) = commit.cache.load_schedules([record.schedule_id])
-        form = _group_form(db, schedule, group, revision, record, now_ms)
-        first = outstanding_rows.first_of_work(db, group)  # of the same schedule, unless it is a job's run
-        since = _shifted_time(db, schedule, first) or format_timestamp(outstanding_rows.key_of(first).at_ms)
-        yield replace(form, latest=describe_cached(commit, record, is_running, upstreams), since=since)
-
-
 def group_without_advice(
     db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
 ) -> OutstandingGroupForm:
@@ -578,6 +524,7 @@ def _group_form(
         latest=_without_advice(schedule, record),
         revision=revision,
         is_by_default=is_job and schedule.spec.is_required_by_default,
+        has_reminders=schedule.spec.has_reminders,
     )
     return _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)
 

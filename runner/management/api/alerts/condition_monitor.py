@@ -115,13 +115,14 @@ class ConditionMonitor:
         status = await self._reader.scan(scan_overview(self._management, _READER, sys.maxsize, unresolved=unresolved))
         undecided, conditions = _undecided(self._management, status), find_conditions(status)
         work = WorkReader(self._management.owner, status, parse_ms(status.checked_at or status.now))
+        unlisted = await self._reader.scan(work.scan_jobs(self._management.failures.found, _READER))
         # An alert without members can end only once all work has been examined.
         self._tracker.may_pace = await self._reader.read(all_have_members)
         await self._track_work(work, until_s=began_s + TRACKING_S)
         await _run_paced(self._tracker.release())
-        unlisted = await _run_paced(_unlisted_conditions(work, unresolved))
+        unlisted += await _run_paced(map(work.of_unknown_runs, unresolved.further_required_forms()))
         inputs = _Inputs(
-            of_status=[paging_facts(each) for each in conditions if each.type.notify_after_s is not None],
+            of_status=[paging_facts(each) for each in conditions if each.notify_after_s is not None],
             of_unlisted=await _run_paced(hash(paging_facts(each)) for each in unlisted),
             stalled_pools=list(health.stalled_pools(status)),
             undecided=undecided.union(self._tracker.undecided),
@@ -180,7 +181,7 @@ class ConditionMonitor:
         ops: list[HealthOp] = []
         for change in await _run_paced(self._watch.changes(work.status, recorded, endings)):
             for op in change:
-                ops.append(await self._finish(op, work) if isinstance(op, PageDraft) else op)  # noqa: PERF401 -- awaits
+                ops.append(await self._finish(op) if isinstance(op, PageDraft) else op)  # noqa: PERF401 -- awaits
         return ops
 
     def _unless_pending(self, member: AlertMember | None) -> AlertMember | None:
@@ -196,12 +197,9 @@ class ConditionMonitor:
                 endings.update(await self._reader.read(partial(_endings, members=batch, now_ms=now_ms)))
         return endings
 
-    async def _finish(self, page: PageDraft, work: WorkReader) -> HealthOp:
-        """Word a page. Advice takes a millisecond or more, so only the condition that the page describes gets any."""
-        if page.contents is not None:
-            page.contents.first = await self._reader.read(partial(work.with_advice, condition=page.contents.first))
-            is_shared = page.op.subject.startswith(OTHERS)
-            page.contents.is_partial = is_shared and self._tracker.may_find_more(page.op.name, page.op.namespace)
+    async def _finish(self, page: PageDraft) -> HealthOp:
+        if page.contents is not None and page.op.subject.startswith(OTHERS):
+            page.contents.is_partial = self._tracker.may_find_more(page.contents.first.problem, page.op.namespace)
         return await self._reader.run_budgeted(page.finish)
 
 
@@ -220,17 +218,10 @@ async def _track_stored_jobs(management: Management, after: tuple[str, str]) -> 
     return after
 
 
-def _unlisted_conditions(work: WorkReader, unresolved: UnresolvedSearch) -> Iterator[Condition]:
-    """Yield the conditions of the required work with Unknown runs that the status leaves out."""
-    if "unknown_required" in work.status.truncated:
-        for groups in slices.batches(unresolved.further_required_forms()):
-            yield from work.of_unknown_runs(groups)
-
-
 def _undecided(management: Management, status: StatusForm) -> set[str]:
     """Return the conditions whose absence from this status proves nothing."""
     undecided = {"stranded", "long_wait", "calendar_ending", "never_applied"} if status.survey is None else set()
-    if not management.failures.is_complete:
+    if not management.failures.found.is_complete:
         undecided |= {"task_failing", "worker_failing"}
     if status.clock != "ok":  # a wrong clock would make these expire
         undecided |= {"task_failing", "retries_failing", "jobs_interrupted", "pause_overdue", "late"}

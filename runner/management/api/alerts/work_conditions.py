@@ -4,13 +4,13 @@ They are read together, so a symptom is never seen without its cause, nor late w
 """
 
 import sqlite3
-from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.conditions import find_of_type, late, outstanding
+from fencepost.cluster.http.auth import Principal
+from fencepost.conditions import TYPES, failing, find_of_type, late, outstanding, unconfirmed
 from fencepost.conditions.definition import Condition, Finding, LateSpan
 from fencepost.models.outstanding.late import LateGroupForm, UnknownGroupForm
 from fencepost.models.status.cluster import StatusForm
@@ -19,18 +19,20 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import open_alerts
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX, Group
-from fencepost.runner.management.advice.outstanding.outstanding_items import group_forms, group_without_advice
+from fencepost.runner.checkpoint.tables.slices import Sliced, batches
+from fencepost.runner.checkpoint.tables.status.failures import Failures
 from fencepost.runner.management.api.outstanding import late_search
 from fencepost.runner.management.api.outstanding.late import late_forms
 from fencepost.runner.management.api.ports import Owner
+from fencepost.runner.management.api.status.failing_work import TASKS_PER_SLICE, with_tasks
+from fencepost.runner.management.api.status.outstanding_work import group_form
 from fencepost.runner.management.api.status.schedule_problems import troubled_forms
 from fencepost.runner.owner.problems import parse_ms
 from fencepost.runner.schedule_spec import STRANDED
 
 OUTSTANDING: Final = outstanding.NAME
 LATE: Final = late.NAME
-UNHEALTHY: Final = "unhealthy_schedules"
-UNRESOLVED: Final = "unresolved"
+UNHEALTHY: Final = failing.SCHEDULE
 PAUSE_OVERDUE: Final = "pause_overdue"
 
 
@@ -57,66 +59,61 @@ class WorkReader:
         return self.status.clock in {None, "ok"}
 
     def conditions(self, db: sqlite3.Connection, work: str, pause: PausedForm | None) -> list[Condition]:
-        """Return the conditions for a `work_id`, without the advice for outstanding work."""
+        """Return the conditions for a `work_id`."""
         namespace, is_task, subject = work.partition("/")
         found: list[Condition] = []
         if not is_task:
             if (schedule := queries.schedule(db, work)) is None:
                 return []
             namespace, subject = schedule.spec.namespace, work
-            if troubled := list(troubled_forms(db, [work], self.now_ms)):
-                found += find_of_type(UNHEALTHY, replace(self.status, troubled=troubled), ())
+            troubled = troubled_forms(db, [work], self.now_ms)
+            found += (_condition(failing.NAME, failing.of_schedule(each, self.status)) for each in troubled)
         if pause is not None:
-            found += find_of_type(PAUSE_OVERDUE, replace(self.status, paused=[pause]), ())
-        for group in outstanding_rows.groups_of_work(db, namespace, subject):
-            found += self._outstanding(db, group)
+            found += find_of_type(PAUSE_OVERDUE, replace(self.status, paused=[pause]))
+        found += (self._outstanding(db, group) for group in outstanding_rows.groups_of_work(db, namespace, subject))
         if self.finds_late_work:
             found += self._late(db, late_search.PossiblyLateWork(namespace, subject))
         return list(map(_compact, found))
 
-    def of_unknown_runs(self, groups: list[UnknownGroupForm]) -> list[Condition]:
-        """Return the conditions of required work with Unknown runs, for groups that the status has no room for."""
-        found = find_of_type(UNRESOLVED, replace(self.status, unknown_required=groups), ())
-        return [_compact(each) for each in found if each.finding.namespace]  # the others are those of hosts
+    def of_unknown_runs(self, group: UnknownGroupForm) -> Condition:
+        """Return the condition of required work with Unknown runs, for a group that the status has no room for."""
+        return _compact(_condition(unconfirmed.NAME, unconfirmed.of_required_work(group, self.status)))
 
-    def with_advice(self, db: sqlite3.Connection, condition: Condition) -> Condition:
-        """Read outstanding work again, with its advice. If it has ended since, it gets none."""
-        if condition.name != OUTSTANDING:
-            return condition
-        finding = condition.finding
-        work = finding.schedule_id or f"{TASK_PREFIX}{finding.subject}"
-        groups = outstanding_rows.groups_of_work(db, finding.namespace, work)
-        same_stage = (each for each in groups if each.stage == finding.part)
-        forms = group_forms(db, same_stage, self.now_ms, self.owner.is_still_running, self.status.cluster_version, {})
-        advised = find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=list(forms)), ())
-        # The page has put other work into the sentence of this cause.
-        return next((each for each in advised if each.finding.cause == finding.cause), condition)
+    def scan_jobs(self, failures: Failures, principal: Principal) -> Sliced[list[Condition]]:
+        """Return the conditions of one-off jobs that page, other than those of required work."""
+        found: list[Condition] = []
+        for keys in batches(failures.paging, TASKS_PER_SLICE):
+            status = with_tasks((yield), self.status, keys, failures, principal, self.now_ms)
+            found += (_compact(_condition(failing.NAME, each)) for each in failing.failing_jobs(status))
+            found += (_compact(_condition(OUTSTANDING, each)) for each in outstanding.interrupted_jobs(status))
+        return [each for each in found if each.notify_after_s is not None]
 
-    def _outstanding(self, db: sqlite3.Connection, group: Group) -> Iterator[Condition]:
+    def _outstanding(self, db: sqlite3.Connection, group: Group) -> Condition:
         newest = outstanding_rows.newest(db, group)
         assert newest is not None, "a group's total is deleted with its last entry"
-        revision, record = newest
-        form = group_without_advice(db, group, revision, record, self.now_ms)
-        span = late_search.late_span_ms(db, record)
-        for each in find_of_type(OUTSTANDING, replace(self.status, outstanding_groups=[form]), ()):
-            finding = replace(
-                each.finding,
-                detail="",
-                shorter_details=tuple,
-                was_late=None if span is None else LateSpan(*span),
-                since_ms=outstanding_rows.since_ms(db, group),
-            )
-            yield replace(each, finding=finding)
+        form = group_form(db, group, *newest, self.now_ms)
+        form = replace(form, latest=replace(form.latest, job_id=None))  # a caller's text, which may be private
+        span = late_search.late_span_ms(db, newest[1])
+        finding = replace(
+            outstanding.of_required_work(form, self.status),
+            was_late=None if span is None else LateSpan(*span),
+            since_ms=parse_ms(form.since) if form.since else 0,
+        )
+        return _condition(OUTSTANDING, finding)
 
     def _late(self, db: sqlite3.Connection, suspect: late_search.PossiblyLateWork) -> list[Condition]:
         fleet = self.owner.fleet(queries.drained_workers(db))
         forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose))
         found = []
         for form in forms:
-            for each in find_of_type(LATE, replace(self.status, late=[form]), ()):
+            for each in find_of_type(LATE, replace(self.status, late=[form])):
                 finding = replace(each.finding, since_ms=_late_since_ms(db, form, each.finding))
                 found.append(replace(each, finding=finding))
         return found
+
+
+def _condition(name: str, finding: Finding) -> Condition:
+    return Condition(TYPES[name], finding)
 
 
 def _late_since_ms(db: sqlite3.Connection, form: LateGroupForm, finding: Finding) -> int | None:
@@ -135,7 +132,6 @@ def _compact(condition: Condition) -> Condition:
     finding = condition.finding
     compact = replace(
         finding,
-        summary="",
         detail=str(finding.detail),
         next_step=None if finding.next_step is None else str(finding.next_step),
         explained_by=tuple((name, namespace, subject) for name, namespace, subject in finding.explained_by),

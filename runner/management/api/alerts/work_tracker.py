@@ -310,7 +310,7 @@ class WorkTracker:
         if len(self._new_suspects[lane]) <= MAX_PASSING:
             self._new_suspects[lane].append(work)
         if entry is _LISTED and any(
-            each.name == name for each in self._held.get(work, search.conditions.get(work, ()))
+            each.problem == name for each in self._held.get(work, search.conditions.get(work, ()))
         ):
             return  # an examination was ahead of the search
         # `UNHEALTHY` accompanies the other conditions, so their lanes are more telling.
@@ -349,7 +349,7 @@ class WorkTracker:
         self._paging.pop(work, None)
         self._watched.pop(work, None)
         for each in found:  # so that its search notices if it ends before its release
-            self._searches[each.name].entries.setdefault(work, None)
+            self._searches[each.problem].entries.setdefault(work, None)
 
     def _record(self, work: str, found: Sequence[Condition]) -> None:
         before = [each for search in self._searches.values() for each in search.conditions.get(work, ())]
@@ -357,7 +357,7 @@ class WorkTracker:
         self._count(_paging_lanes(found), 1)
         is_suspected = False
         for name, search in self._searches.items():
-            self._store(search, work, tuple(each for each in found if each.name == name))
+            self._store(search, work, tuple(each for each in found if each.problem == name))
             is_suspected |= work in search.entries and work not in search.conditions
         self._paging.pop(work, None)
         self._watched.pop(work, None)
@@ -389,5 +389,5 @@ class WorkTracker:
 def _paging_lanes(found: Sequence[Condition]) -> set[Lane]:
     """Return the lanes of one schedule's conditions that call for a page. `UNHEALTHY` counts only if it is alone."""
     paging = [each for each in found if each.finding.schedule_id is not None and not each.finding.may_heal]
-    leading = [each for each in paging if each.name != UNHEALTHY] or paging
-    return {(each.name, each.finding.namespace) for each in leading}
+    leading = [each for each in paging if each.problem != UNHEALTHY] or paging
+    return {(each.problem, each.finding.namespace) for each in leading}

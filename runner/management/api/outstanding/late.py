@@ -7,6 +7,7 @@ required work, and no notification rule would report it.
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -31,11 +32,10 @@ from fencepost.runner.management.forms.explain import frozen_waiting_reason, wai
 MAX_GROUPS: Final = 100
 GROUPS_PER_SLICE: Final = 5
 SLICES_PER_PART: Final = 2
-_NEEDS_ATTESTATION: Final = "a report or an attestation; see `fencepost unknown`"
 _WAITS_FOR: Final = {
     RunState.ACTIVE: "its attempt, which is still running",
     RunState.CANCELLING: "the confirmation that its work has stopped",
-    RunState.UNKNOWN: _NEEDS_ATTESTATION,
+    RunState.UNKNOWN: "a report or an attestation",
 }
 
 
@@ -87,6 +87,7 @@ def late_forms(
             latest=format_timestamp(found.latest_ms),
             waits_for=_describe_wait(db, found.first[0].run, diagnose),
             is_by_default=found.is_by_default,
+            has_reminders=not found.is_by_default if schedule is None else schedule.spec.has_reminders,
         )
         yield _with_run(db, form, [each.run for each in found.first])
 
@@ -123,5 +124,5 @@ def with_required_work(db: sqlite3.Connection, form: StatusForm, namespaces: Col
     """Add the namespaces for whose required work no rule would page."""
     watched = open_alerts.watched_namespaces(db)
     required = [] if None in watched else required_chains.namespaces(db)
-    unpaged = [each for each in required if each not in watched and (namespaces is None or each in namespaces)]
-    return replace(form, unpaged_namespaces=unpaged[:MAX_GROUPS])
+    unpaged = (each for each in required if each not in watched and (namespaces is None or each in namespaces))
+    return replace(form, unpaged_namespaces=list(islice(unpaged, MAX_GROUPS)))

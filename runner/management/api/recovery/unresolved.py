@@ -7,6 +7,7 @@ import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -21,6 +22,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.checkpoint.tables.recovery.attestable import IN_SLICE, RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.recovery.restored import PREDATES_RESTORE
+from fencepost.runner.checkpoint.tables.runs.grouped import GroupKey
+from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.schema import (
     IS_JOB,
     IS_REQUIRED,
@@ -40,22 +43,33 @@ _WORK: Final = (
     " FROM runs WHERE runs.run_id = attempts.run_id)"
 )
 """SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
+_BLOCKED: Final = (
+    "(SELECT runs.namespace || '/' || name FROM runs CROSS JOIN schedules USING (schedule_id)"
+    f" WHERE runs.run_id = attempts.run_id AND NOT {JOB_RUN} AND slot_run_id = runs.run_id)"
+)
+"""SQL: the schedule whose later runs wait for an attempt; NULL if there is none."""
 _HOLDING: Final = (
     f"SELECT {RUN_NAMESPACE}, authority, COUNT(*), SUM(exempt IS NULL) {IN_SLICE} AND released = 0 GROUP BY 1, 2"
 )
 _BY_HOST: Final = (
     f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}),"
-    f" group_concat(DISTINCT worker_pod), SUM({PREDATES_RESTORE}), MAX(claimed_ms), run_id, {_WORK}"
+    f" group_concat({_BLOCKED}), group_concat(DISTINCT worker_pod), SUM({PREDATES_RESTORE}), MAX(claimed_ms), run_id, {_WORK}"
     f" {IN_SLICE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
     "SELECT namespace, (SELECT needs FROM runs WHERE runs.run_id = attempts.run_id), COUNT(*), MIN(run_id),"
     f" group_concat(DISTINCT authority) {IN_SLICE} AND {_IS_PAST_TIMEOUT} GROUP BY 1, 2"
 )
+_IN_GROUPS: Final = (
+    f"SELECT host, worker, pool, runs.namespace, group_name, {_WORK}"
+    f" FROM (SELECT run_id, host, worker {IN_SLICE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT}) AS attempts"
+    " CROSS JOIN runs USING (run_id) WHERE group_name IS NOT NULL"
+)
 # An outstanding run that is Unknown again is reported as outstanding.
 _REQUIRED: Final = (
-    f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), run_id, claimed_ms, worker, {IS_JOB} AND NOT {IS_REQUIRED}"
-    f" FROM (SELECT run_id, claimed_ms, worker {IN_SLICE} AND released = 0)"
+    f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), run_id, claimed_ms, worker, authority, {IS_JOB} AND NOT {IS_REQUIRED},"
+    f" {IS_REQUIRED} OR json_extract(spec, '$.once') IS NOT NULL"
+    f" FROM (SELECT run_id, claimed_ms, worker, authority {IN_SLICE} AND released = 0)"
     " CROSS JOIN runs USING (run_id) CROSS JOIN schedules USING (schedule_id)"
     f" WHERE {IS_REQUIRED_OR_DEFAULT} AND outstanding_revision IS NULL AND {NOT_DELIVERY}"
 )
@@ -68,7 +82,9 @@ class _RequiredGroup(Struct, gc=False):
     claimed_ms: int
     run_id: str
     worker: str
+    pool: str
     is_by_default: bool = True
+    has_reminders: bool = False
 
 
 class _Row(NamedTuple):
@@ -80,6 +96,7 @@ class _Row(NamedTuple):
     pool: str
     attempts: int
     all_work: str
+    all_blocked: str | None
     all_pods: str | None
     restored: int
     claimed_ms: int
@@ -101,6 +118,8 @@ class _Host:
     restored: int = 0
     work: set[str] = field(default_factory=set)
     first_work: list[str] = field(default_factory=list)
+    first_blocked: list[str] = field(default_factory=list)
+    blocked_groups: set[GroupKey] = field(default_factory=set)
     pods: set[str] = field(default_factory=set)
 
     def add(self, row: _Row) -> None:
@@ -112,6 +131,8 @@ class _Host:
         work = row.all_work.split(",")
         self.work.update(work)
         self.first_work = heapq.nsmallest(MAX_NAMED, {*self.first_work, *work})
+        if row.all_blocked:
+            self.first_blocked = heapq.nsmallest(MAX_NAMED, {*self.first_blocked, *row.all_blocked.split(",")})
         if row.all_pods:
             self.pods.update(WorkerPod.decode(each).label for each in row.all_pods.split(","))
 
@@ -134,6 +155,8 @@ class _Host:
             worker_pods=sorted(self.pods),
             since=None if since_ms is None else format_timestamp(since_ms),
             restored=self.restored,
+            blocked_schedules=self.first_blocked,
+            blocked_groups=len(self.blocked_groups),
         )
 
 
@@ -153,6 +176,7 @@ class UnresolvedSearch:
         self._hosts = defaultdict[tuple[str, bool], _Host](_Host)
         self._past_timeout: dict[tuple[str, str], PastTimeoutForm] = {}
         self._required: dict[tuple[str, str], _RequiredGroup] = {}
+        self._groups_by_work = defaultdict[str, set[GroupKey]](set)
         self._required_run_ids: set[str] = set()
         self._first_required: list[tuple[str, str]] = []
 
@@ -170,23 +194,33 @@ class UnresolvedSearch:
             if may_access(self._principal, namespace):
                 self._add_past_timeout(namespace, task, attempts, run_id, set(pools.split(",")))
         self._read_required(db, bounds)
+        self._read_groups(db, bounds)
         return self._slices.is_done
 
     def _read_required(self, db: sqlite3.Connection, bounds: Mapping[str, object]) -> None:
         keys = set(self._first_required)
-        for namespace, name, run_id, claimed_ms, worker, is_by_default in db.execute(_REQUIRED, bounds):
+        rows = db.execute(_REQUIRED, bounds)
+        for namespace, name, run_id, claimed_ms, worker, pool, is_by_default, has_reminders in rows:
             if not may_access(self._principal, namespace):
                 continue
             keys.add((namespace, name))
-            group = self._required.setdefault((namespace, name), _RequiredGroup(0, claimed_ms, run_id, worker))
-            if not is_by_default:
-                group.is_by_default = False
+            group = self._required.setdefault((namespace, name), _RequiredGroup(0, claimed_ms, run_id, worker, pool))
+            group.is_by_default &= bool(is_by_default)
+            group.has_reminders |= bool(has_reminders)
             if run_id not in self._required_run_ids:
                 self._required_run_ids.add(run_id)
                 group.runs += 1
             if claimed_ms > group.claimed_ms:
-                group.claimed_ms, group.run_id, group.worker = claimed_ms, run_id, worker
+                group.claimed_ms, group.run_id, group.worker, group.pool = claimed_ms, run_id, worker, pool
         self._first_required = heapq.nsmallest(MAX_LISTED, keys)
+
+    def _read_groups(self, db: sqlite3.Connection, bounds: Mapping[str, object]) -> None:
+        throttles = Throttles.as_stored(db)
+        is_full = cache(throttles.is_full)
+        for host, worker, pool, namespace, name, work in db.execute(_IN_GROUPS, bounds) if throttles.by_pool else ():
+            if may_access(self._principal, namespace) and is_full(group := (pool, namespace, name)):
+                self._hosts[host or worker, host is not None].blocked_groups.add(group)
+                self._groups_by_work[work].add(group)
 
     def _add_past_timeout(self, namespace: str, task: str, attempts: int, run_id: str, pools: set[str]) -> None:
         if (known := self._past_timeout.get((namespace, task))) is not None:
@@ -224,5 +258,8 @@ class UnresolvedSearch:
             run_id=group.run_id,
             claimed_at=format_timestamp(group.claimed_ms),
             worker=group.worker,
+            pool=group.pool,
+            blocked_groups=len(self._groups_by_work.get(f"{namespace}/{name}", ())),
             is_by_default=group.is_by_default,
+            has_reminders=group.has_reminders,
         )

@@ -1,8 +1,7 @@
-"""Reads the parts of the status that concern failures, quotas and the owner's survey."""
+"""Reads the parts of the status that concern leftover work, resolutions, quotas and the owner's survey."""
 
 import sqlite3
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -10,126 +9,34 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.status.conditions import (
     CalendarEndForm,
     ContradictedForm,
-    FailingTaskForm,
-    FailingWorkerForm,
     ForgottenIdsForm,
     LeftoverWorkForm,
     QuotaForm,
     SurveyForm,
     TaskHelpersForm,
-    UnsuccessfulJobsForm,
-    plain_reason,
 )
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
-from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
-from fencepost.runner.checkpoint.states.evidence import exception_class, reports_of
-from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.states.repeats import may_have_started
+from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs import job_rows, used_ids
 from fencepost.runner.checkpoint.tables.outstanding import resolved
 from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.schema import LEFT_HELPERS
-from fencepost.runner.checkpoint.tables.status.failures import Failures, find_failures
-from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp, job_id
-from fencepost.runner.management.advice.rerun.known_repeats import needs_single_rerun
-from fencepost.runner.management.api.access.permissions import may_access, may_read_output, visible_error
-from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.access.permissions import may_access, may_read_output
 from fencepost.runner.management.forms.leftover_work import describe_leftovers
-from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
-from fencepost.worker.protocol import EXPLICIT
 from fencepost.worker.protocol.leftover_work import HELPERS
 
-REUSE_S_PER_ROW: Final = 0.000_3
-"""About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
-MIN_REUSED_ROWS: Final = 2_000
 _HELPERS_WINDOW_MS: Final = 86_400_000
 _LATEST_WITH_HELPERS: Final = f"""
     SELECT namespace, needs, run_id, MAX(latest.at_ms) FROM (
         SELECT run_id, ended_ms AS at_ms FROM attempts INDEXED BY attempts_with_helpers
         WHERE {LEFT_HELPERS} AND ended_ms > ? ORDER BY ended_ms DESC LIMIT 1000
     ) AS latest CROSS JOIN runs USING (run_id) WHERE needs IS NOT NULL GROUP BY namespace, needs"""  # noqa: S608 - only constants
-
-
-@dataclass(slots=True, eq=False)
-class FailureCache:
-    """Reuses an expensive search for failures, for a time in proportion to its cost."""
-
-    _found: Failures = field(default_factory=Failures)
-    _until_mono_s: float = float("-inf")
-
-    @property
-    def is_complete(self) -> bool:
-        return self._found.is_complete
-
-    def get(self, db: sqlite3.Connection, wall_ms: int, mono_s: float) -> Failures:
-        if mono_s >= self._until_mono_s or self._found.rows_read < MIN_REUSED_ROWS:
-            self._found = find_failures(db, max(wall_ms, queries.head(db).now_ms), self._found)
-            self._until_mono_s = mono_s + self._found.rows_read * REUSE_S_PER_ROW
-        return self._found
-
-
-def failing_task_forms(db: sqlite3.Connection, found: Failures, principal: Principal) -> Iterator[FailingTaskForm]:
-    for each in found.tasks:
-        if may_access(principal, each.namespace):
-            error = _last_error(db, each.run_id, principal)
-            since = None if each.since_ms is None else format_timestamp(each.since_ms)
-            yield FailingTaskForm(each.namespace, each.task, each.failed, each.run_id, error, since)
-
-
-def unsuccessful_job_forms(
-    db: sqlite3.Connection, found: Failures, principal: Principal, now_ms: int
-) -> Iterator[UnsuccessfulJobsForm]:
-    commit = Commit.read_only(db, now_ms, VERSION)
-    for each in found.jobs:
-        namespace, _, task = each.key.partition("/")
-        if may_access(principal, namespace):
-            attempts = queries.attempts(db, each.run_id)
-            last = next(reversed(attempts), None)
-            success_ms, run = each.last_success_ms, queries.run(db, each.run_id)
-            job = None if run is None else queries.schedule(db, run.schedule_id)
-            yield UnsuccessfulJobsForm(
-                namespace=namespace,
-                task=task,
-                outcome=each.outcome,
-                count=each.number,
-                run_id=each.run_id,
-                state=each.state,
-                ended_at=format_timestamp(each.ended_ms),
-                reason=plain_reason(each.reason),
-                exit_code=last.exit_code if last else None,
-                http_status=last.http_status if last else None,
-                worker=last.worker if last else None,
-                exception=exception_class(last) if last else None,
-                never_launched=never_launched(queries.head(db), attempts),
-                is_under_review=is_under_review(attempts, now_ms),
-                is_outstanding=run is not None and is_outstanding(run),
-                needs_single_rerun=run is not None and needs_single_rerun(commit, run),
-                only_postponed={each.retry_request for each in attempts if may_have_started(each)} == {EXPLICIT},
-                is_by_default=job is not None and job.spec.is_required_by_default,
-                has_more=each.has_more,
-                restored=each.restored,
-                job_id=job_id(run.schedule) if run else None,
-                stop_cause=stop_cause_of(last),
-                failed_later=failed_after_loss(run, last),
-                rerun_withdrawn=was_rerun_withdrawn(db, run),
-                last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
-            )
-
-
-def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[FailingWorkerForm]:
-    return (FailingWorkerForm(**each._asdict()) for each in found.workers if may_access(principal, each.namespace))
-
-
-def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> str | None:
-    """Return the line of a run's output that explains its failure, if the principal may read it."""
-    run = queries.run(db, run_id) if may_read_output(principal) else None
-    return None if run is None else visible_error(db, principal, run)
 
 
 def leftover_work_forms(

@@ -303,12 +303,12 @@ def _outstanding_gauge(counts: Mapping[str, int]) -> GaugeMetricFamily:
 def _condition_gauge(conditions: Iterable[ConditionForm]) -> GaugeMetricFamily:
     counts = Counter[tuple[str, ...]]()
     for each in conditions:
-        symptom = str(each.is_symptom).lower()
-        counts[each.name, each.severity, each.namespace or "", each.subject or "", symptom] += each.count
+        flags = str(each.is_symptom).lower(), str(each.is_pending).lower()
+        counts[each.name, each.severity, each.namespace or "", each.subject or "", *flags] += each.count
     family = GaugeMetricFamily(
         "fencepost_condition",
-        "The number of runs, jobs or schedules that a present condition affects, or 1.",
-        labels=["condition", "severity", "namespace", "subject", "symptom"],
+        "The number of runs, jobs or schedules that a present condition affects, or 1. If pending, it calls for no page yet.",
+        labels=["condition", "severity", "namespace", "subject", "symptom", "pending"],
     )
     for labels, count in counts.items():
         family.add_metric(labels, count)

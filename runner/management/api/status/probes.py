@@ -1,35 +1,27 @@
 """Status, metrics and health checks. Each voter answers these itself."""
 
 import sqlite3
-from itertools import islice
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
+from fencepost.conditions import find_conditions
 from fencepost.failover.probe import OwnerView
 from fencepost.models.common import MAX_LISTED
-from fencepost.models.outstanding.late import LateGroupForm
 from fencepost.models.queries import MetricsQuery, NoQuery
-from fencepost.models.recovery.restored import RestoredForm
-from fencepost.models.status.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
-from fencepost.models.status.conditions import PausedForm, RetryingForm, plain_reason
-from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.models.status.cluster import Healthy, NotReady, Ready, StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.slices import Sliced, batches
-from fencepost.runner.checkpoint.tables.status import retrying
-from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.advice.outstanding.outstanding_items import with_outstanding
 from fencepost.runner.management.advice.outstanding.restored_work import RestoredSearch
-from fencepost.runner.management.api.access.permissions import visible_error, visible_error_of
+from fencepost.runner.management.api.access.permissions import visible_error
 from fencepost.runner.management.api.outstanding import late as late_work
-from fencepost.runner.management.api.outstanding.outstanding_params import with_params
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import schedule_problems
+from fencepost.runner.management.api.status.failing_work import scan_failing_work
 from fencepost.runner.management.api.status.measurements import leftover_work_forms, task_helper_forms
 from fencepost.runner.management.api.status.metrics import (
     CONTENT_TYPE,
@@ -38,16 +30,18 @@ from fencepost.runner.management.api.status.metrics import (
     load_series,
     schedule_series,
 )
+from fencepost.runner.management.api.status.outstanding_work import scan_outstanding
 from fencepost.runner.management.api.status.pool_load import scan_pool_load
 from fencepost.runner.management.api.status.run_totals import uncapped_counts
 from fencepost.runner.management.api.status.voter_status import (
     DAY_MS,
     clock_offsets_s,
     status_form,
-    with_conditions,
+    with_measurements,
     with_schedules,
     with_unresolved,
 )
+from fencepost.runner.owner.problems import parse_ms
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
 
@@ -82,68 +76,47 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     return Reply(body=body, content_type=CONTENT_TYPE)
 
 
-class _Lists(NamedTuple):
-    """The lists of a status that take a search. Each item describes its schedule or task as one read found it."""
-
-    troubled: list[TroubledForm]
-    paused: list[PausedForm]
-    late: list[LateGroupForm]
-
-
-class _Found(NamedTuple):
-    """The results of the searches that precede the last read of a status."""
-
-    unresolved: UnresolvedSearch
-    restored: RestoredForm | None
-    lists: _Lists | None
-
-
 def scan_status(management: Management, principal: Principal) -> Sliced[StatusForm]:
-    """Search for the schedules that need attention, and then read the rest of the status at once."""
-    db = yield
-    now_ms = max(queries.head(db).now_ms, management.clock.wall_ms())
-    namespaces = principal.namespaces
-    management.failures.get(db, management.clock.wall_ms(), management.clock.mono_s())  # if it is slow, it is reused
-    # The long searches go first, so that the descriptions are as recent as possible.
-    maybe_troubled = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
+    """Read a status, in the order in which a run passes through its lists, so that none that moves on is missed."""
+    form = yield from scan_overview(management, principal)
+    namespaces, now_ms = principal.namespaces, parse_ms(form.checked_at or form.now)
+    form = yield from scan_failing_work(form, management.failures.found, principal, now_ms)
+    form = late_work.with_late(form, (yield from late_work.scan_late(management, namespaces, now_ms)))
     paused = yield from schedule_problems.scan_paused(namespaces, now_ms, MAX_LISTED + 1)
-    late = yield from late_work.scan_late(management, namespaces, now_ms)
-    troubled = yield from schedule_problems.scan_troubled(maybe_troubled, now_ms, MAX_LISTED + 1)
-    form = yield from scan_overview(management, principal, lists=_Lists(troubled, paused, late))
-    return (yield from scan_errors(form, principal))
+    suspects = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
+    form = with_schedules(form, (yield from schedule_problems.scan_troubled(suspects, now_ms, MAX_LISTED + 1)), paused)
+    form = yield from scan_outstanding(form, principal, now_ms, management.owner.is_still_running)
+    form = yield from scan_errors(form, principal)
+    yield
+    return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 
 def scan_overview(
-    management: Management,
-    principal: Principal,
-    limit: int = MAX_LISTED,
-    *,
-    lists: _Lists | None = None,
-    unresolved: UnresolvedSearch | None = None,
+    management: Management, principal: Principal, limit: int = MAX_LISTED, *, unresolved: UnresolvedSearch | None = None
 ) -> Sliced[StatusForm]:
-    """Summarize the uncertain runs, and read the rest of the status with their last slice, which is usually the only one.
-
-    Without `lists`, it lists no schedules, and no outstanding or late work.
+    """Read the status of the cluster and its unconfirmed runs, without conditions and the lists of other failed work.
 
     Args:
         unresolved: a new search, if the caller needs more of its results than a status lists.
     """
     unresolved = unresolved or UnresolvedSearch(principal)
     db = yield
-    restored = None
-    if (head := queries.head(db)).generation > 1:
-        search = RestoredSearch(principal, head)
+    head = queries.head(db)
+    now_ms, restored = max(head.now_ms, management.clock.wall_ms()), None
+    yield from management.failures.refresh(now_ms, management.clock.mono_s())
+    db = yield
+    if head.generation > 1:
+        search = RestoredSearch(principal, queries.head(db))
         while not search.advance(db):
             db = yield
-        now_ms = max(head.now_ms, management.clock.wall_ms())
         restored = search.summary(db, now_ms)
     while not unresolved.advance(db):
         db = yield
-    return _read_status(db, management, principal, limit, _Found(unresolved, restored, lists))
+    return replace(_read_status(db, management, principal, limit, unresolved), restored=restored)
 
 
 def _read_status(
-    db: sqlite3.Connection, management: Management, principal: Principal, limit: int, found: _Found
+    db: sqlite3.Connection, management: Management, principal: Principal, limit: int, unresolved: UnresolvedSearch
 ) -> StatusForm:
     wall_ms, mono_s = management.clock.wall_ms(), management.clock.mono_s()
     form = status_form(
@@ -155,26 +128,17 @@ def _read_status(
         certificates={name: (expiry_ms - wall_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
         principal=principal,
         valid_workers=management.bearers.principals_with_role("worker"),
-        unresolved=found.unresolved,
+        unresolved=unresolved,
         limit=limit,
     )
     form = replace(form, ca=management.ca, consoles=management.consoles(), in_kubernetes=management.in_kubernetes)
     form = replace(form, refused_definitions=management.refusal_reports.sources(principal, mono_s))
-    form = with_unresolved(db, form, found.unresolved)
-    if found.restored is not None:
-        form = replace(form, restored=found.restored)
-    if (lists := found.lists) is not None:
-        form = with_schedules(form, lists.troubled, lists.paused)
-        form = with_outstanding(db, form, principal.namespaces, wall_ms, management.owner.is_still_running)
-        form = replace(form, outstanding=[with_params(db, principal, each) for each in form.outstanding])
-        form = late_work.with_late(form, lists.late)
+    form = with_unresolved(db, form, unresolved)
     form = late_work.with_required_work(db, form, principal.namespaces)
-    form = with_retrying(db, form, principal, wall_ms)
     form = replace(form, leftover_work=list(leftover_work_forms(db, management.memory.open_attempts(db), principal)))
     form = replace(form, task_helpers=list(task_helper_forms(db, principal, wall_ms)))
-    failures = management.failures.get(db, wall_ms, mono_s)
     limited = {name: management.job_quotas.of(name) for name in management.bearers.scoped_namespaces("operator")}
-    return with_conditions(db, form, principal, failures, limited, wall_ms=wall_ms)
+    return with_measurements(db, form, principal, management.failures.found, limited, wall_ms=wall_ms)
 
 
 async def get_healthz(_: Request) -> Reply:
@@ -205,43 +169,10 @@ def scan_errors(form: StatusForm, principal: Principal) -> Sliced[StatusForm]:
     run_ids.update(jobs.run_id for jobs in form.unsuccessful_jobs)
     run_ids.update(group.latest.run_id for group in form.outstanding_groups)
     errors = {}
-    for batch in batches(sorted(filter(None, run_ids))):
+    for batch in batches(sorted(filter(None, run_ids)), MAX_LISTED):
         db = yield
         for run_id in batch:
             run = queries.run(db, run_id)
             if run is not None and (error := visible_error(db, principal, run)):
                 errors[run_id] = error
     return replace(form, errors=errors)
-
-
-def with_retrying(db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int) -> StatusForm:
-    """Add the work that is being retried: every task, because each may page, and the first schedules."""
-    now_ms = max(wall_ms, queries.head(db).now_ms)
-    tasks = retrying.groups(db, "task", principal.namespaces)
-    schedules = list(islice(retrying.groups(db, "schedule", principal.namespaces), MAX_LISTED + 1))
-    if len(schedules) > MAX_LISTED:
-        form = replace(form, truncated=sorted([*form.truncated, "retrying"]))
-    found = (_retrying_form(db, principal, group, now_ms) for group in (*tasks, *schedules[:MAX_LISTED]))
-    return replace(form, retrying=[each for each in found if each is not None])
-
-
-def _retrying_form(db: sqlite3.Connection, principal: Principal, group: str, now_ms: int) -> RetryingForm | None:
-    latest = retrying.latest_error(db, group)
-    if latest is None:
-        return None
-    run, attempt = latest
-    count = retrying.count(db, group, retrying.MAX_COUNTED + 1)
-    return RetryingForm(
-        namespace=run.namespace,
-        task=run.needs if run.is_job else None,
-        schedule=None if run.is_job else run.schedule,
-        count=min(count, retrying.MAX_COUNTED),
-        has_more=count > retrying.MAX_COUNTED,
-        keeps_failing=run.is_job and retrying.keeps_failing(db, f"{run.namespace}/{run.needs}", now_ms),
-        run_id=run.run_id,
-        reason=plain_reason(attempt.reason),
-        exit_code=attempt.exit_code,
-        exception=exception_class(attempt),
-        error=visible_error_of(principal, run, attempt),
-        ended_at=None if attempt.ended_ms is None else format_timestamp(attempt.ended_ms),
-    )

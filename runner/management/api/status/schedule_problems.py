@@ -8,15 +8,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from fencepost.conditions.failing import MAX_FAILURES
 from fencepost.models.status.cluster import TroubledForm
-from fencepost.models.status.conditions import PausedForm, plain_reason
+from fencepost.models.status.conditions import PausedForm
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.evidence import exception_class
-from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.dependants import required_chains
@@ -29,8 +28,7 @@ from fencepost.runner.checkpoint.tables.slices import NameScan, Sliced
 from fencepost.runner.checkpoint.tables.status import open_failures
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependants.dependency_chains import DependencyChains
-from fencepost.runner.management.forms.interruptions import failed_after_loss, stop_cause_of, was_rerun_withdrawn
-from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
+from fencepost.runner.management.forms.interruptions import latest_run_form
 from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
@@ -43,6 +41,8 @@ _PROBLEMS: Final = {
     RunState.CANCELLING: "unknown",
     RunState.SKIPPED: "missed",
 }
+SECOND_CHANCE_MS: Final = 3_600_000
+"""A schedule that runs again within this time pages only if that run does not succeed either."""
 LONG_PAUSE_MS: Final = 86_400_000
 _LAST_UNDATED_PAUSE: Final = (
     f"SELECT at_ms FROM events INDEXED BY events_of_pauses WHERE op = 'disable' AND {FACT_NAME} IS NULL"
@@ -59,6 +59,10 @@ _FIRST_AND_LAST: Final = "SELECT " + ", ".join(
     f"(SELECT run_id {_RUNS} '{state.value}' AND run_id > :after AND resolution IS NULL ORDER BY run_id {order} LIMIT 1)"
     for state in _PROBLEMS
     for order in ("ASC", "DESC")
+)
+_FAILURES: Final = (
+    f"SELECT COUNT(*) FROM (SELECT 1 FROM runs WHERE schedule_id = :id AND run_id > :after AND run_id < {BEFORE_NOW}"
+    f" AND state IN ('Failed', 'Quiesced') AND resolution IS NULL LIMIT {MAX_FAILURES})"
 )
 _NEXT_RECORDED: Final = (
     "SELECT MIN(at_ms) FROM (SELECT MIN(scheduled_for_ms) AS at_ms FROM runs WHERE schedule_id = :id AND"
@@ -110,10 +114,8 @@ def recovering_among(db: sqlite3.Connection, rows: Iterable[Schedule], now_ms: i
     return {each.schedule_id for each in forms if each.problem in {"recovering", "overdue"}}
 
 
-def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) -> bool:
-    """Return whether the occurrences that show a problem are outstanding. Those that are missed or blocked are skips."""
-    if run is not None and is_outstanding(run):
-        return True
+def _has_outstanding_skips(row: Schedule, problem: str, run: Run | None) -> bool:
+    """Return whether the occurrences that a schedule missed, or that were blocked, are outstanding."""
     return row.spec.is_required and (problem == "blocked" or (problem == "missed" and run is None))
 
 
@@ -184,38 +186,30 @@ class _Review:
         if stall is not None:
             if problem != "unknown" and (may_heal or not failed):
                 problem, run = stall.kind, queries.run(db, stall.run_id)
-            may_heal &= stall.may_heal or (spec.expect_s is not None and self._soon_after(self.now_ms) is not None)
+            may_heal &= stall.may_heal or self._is_left_to_expect(self.now_ms)
         elif run is None and row.slot_run_id is not None:
             run = queries.run(db, row.slot_run_id)
-        attempts = queries.attempts(db, run.run_id) if run else []
-        last = next(reversed(attempts), None)
+        latest = latest_run_form(db, run, self.now_ms)
         is_lost = bool(runs) and problem in {"unknown", "interrupted"}
+        first_ms = min((each.ended_ms for each in runs if each.ended_ms is not None), default=None)
         return TroubledForm(
+            **asdict(
+                replace(latest, is_outstanding=latest.is_outstanding or _has_outstanding_skips(row, problem, run))
+            ),
             name="/".join(spec.full_name),
             by=by or "missed",
             task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
             problem=problem,
-            may_heal=may_heal or (not is_overdue and is_under_review(attempts, self.now_ms)),
-            is_outstanding=_is_reported_as_outstanding(row, problem, run),
+            may_heal=may_heal or (not is_overdue and latest.is_under_review),
             is_restored=is_lost and all(restored.is_restored(db, each.run_id) for each in runs),
             schedule_id=row.schedule_id,
-            run_id=run.run_id if run else None,
-            state=run.state.value if run else None,
-            reason=plain_reason(run.reason) if run else None,
-            exit_code=last.exit_code if last else None,
-            http_status=last.http_status if last else None,
-            exception=exception_class(last) if last else None,
-            never_launched=never_launched(queries.head(db), attempts),
-            worker=last.worker if last else None,
             last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             pool=run.pool if run else spec.pool,
             kind=kind_of(spec.target),
             user=user_of(spec.target),
             endpoint=spec.delivery_endpoint,
-            ended_at=format_timestamp(run.ended_ms) if run and run.ended_ms is not None else None,
-            stop_cause=stop_cause_of(last),
-            failed_later=failed_after_loss(run, last),
-            rerun_withdrawn=was_rerun_withdrawn(db, run),
+            failures=db.execute(_FAILURES, {"id": row.schedule_id, "after": success_id}).fetchone()[0],
+            since=None if first_ms is None else format_timestamp(first_ms),
         )
 
     def _unsuccessful_runs(self, after_id: str) -> list[Run]:
@@ -253,8 +247,8 @@ class _Review:
             return False  # an Unknown run does not go away
         if self.row.problem == "missed":
             ends_ms += self.db.execute(_FIRST_MISS, (self.row.schedule_id, success_due_ms)).fetchone() or ()
-        if self.row.spec.expect_s is not None:
-            return self._soon_after(max(ends_ms, default=self.now_ms)) is not None
+        if self._is_left_to_expect(max(ends_ms, default=self.now_ms)):
+            return True
         next_ms = self._first_after_pause(runs[-1]) if runs else None
         has_every_failure = (self.row.pruned_before_ms or 0) <= success_due_ms
         if next_ms is None and ends_ms and has_every_failure and not self._failed_again(runs, min(ends_ms)):
@@ -280,8 +274,12 @@ class _Review:
         attempts = queries.attempts(self.db, runs[-1].run_id)
         return (attempts[-1].claimed_ms if attempts else runs[-1].start_deadline_ms) >= first_end_ms
 
-    def _soon_after(self, at_ms: int) -> int | None:
-        """Return the first occurrence after a time, if it is within `SOON_MS`."""
+    def _is_left_to_expect(self, at_ms: int) -> bool:
+        """Return whether a schedule runs so often that it pages only once its `expect` has passed."""
+        return self.row.spec.expect_s is not None and self._soon_after(at_ms, SOON_MS) is not None
+
+    def _soon_after(self, at_ms: int, within_ms: int = SECOND_CHANCE_MS) -> int | None:
+        """Return the first occurrence after a time, if it is that soon."""
         root = self.root
         if not root.enabled or root.reached_max_runs or isinstance(root.spec.trigger, After | Manual | OnEvents):
             return None
@@ -289,4 +287,4 @@ class _Review:
             found = next_run(whole_timing(root), at_ms)
         except BadExpression:
             return None
-        return found.at_ms if found is not None and found.at_ms - at_ms <= SOON_MS else None
+        return found.at_ms if found is not None and found.at_ms - at_ms <= within_ms else None

@@ -11,7 +11,6 @@ from msgspec.structs import asdict, replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
-from fencepost.conditions import find_conditions
 from fencepost.conditions.health import with_workers
 from fencepost.models.common import MAX_LISTED
 from fencepost.models.status.cluster import (
@@ -29,7 +28,7 @@ from fencepost.models.status.cluster import (
     WorkerForm,
     WorkersForm,
 )
-from fencepost.models.status.conditions import PausedForm, UnappliedForm, UntrackedPodForm
+from fencepost.models.status.conditions import FailingWorkerForm, PausedForm, UnappliedForm, UntrackedPodForm
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.recovery import backups
@@ -179,7 +178,7 @@ def _stranded_form(key: GroupKey, group: StrandedGroup, absent: Sequence[Princip
 def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
     """Yield the accessible endpoints that are failing, or disabled with deliveries waiting."""
     for row in queries.endpoints(db, namespaces=principal.namespaces, unhealthy_only=True):
-        waiting, message = queries.count_pending_deliveries(db, row), describe_endpoint_problem(row)
+        waiting, message = queries.count_pending_deliveries(db, row), describe_endpoint_problem(db, row)
         if message and (waiting or not row.off):
             yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, message)
 
@@ -294,7 +293,7 @@ def status_form(
     unresolved: UnresolvedSearch,
     limit: int = MAX_LISTED,
 ) -> StatusForm:
-    """Return this voter's status, before `with_schedules` and `with_conditions`. Owner-only fields may be null."""
+    """Return this voter's status, before `with_schedules` and `with_measurements`. Owner-only fields may be null."""
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
     untold = {f"{each.namespace}/{each.name}": each for each in undelivered_notifications(db, principal)}
@@ -350,7 +349,7 @@ def with_unresolved(db: sqlite3.Connection, form: StatusForm, search: Unresolved
     return replace(form, unknown_required=search.first_required_forms(), truncated=truncated)
 
 
-def with_conditions(
+def with_measurements(
     db: sqlite3.Connection,
     form: StatusForm,
     principal: Principal,
@@ -359,23 +358,22 @@ def with_conditions(
     *,
     wall_ms: int,
 ) -> StatusForm:
-    """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
+    """Add the measurements that only conditions need. Quotas apply to the `limited` namespaces."""
     now_ms = max(wall_ms, queries.head(db).now_ms)
     cap = _ListCap(MAX_LISTED, {*form.truncated})
     forgotten_ids = cap.first("forgotten_ids", measurements.forgotten_id_forms(db, principal, now_ms))
-    form = replace(
+    return replace(
         form,
         contradicted=list(measurements.contradicted_forms(db, principal, MAX_LISTED)),
-        failing_tasks=list(measurements.failing_task_forms(db, failures, principal)),
-        unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal, now_ms)),
-        failing_workers=list(measurements.failing_worker_forms(failures, principal)),
+        failing_workers=[
+            FailingWorkerForm(*each) for each in failures.workers if may_access(principal, each.namespace)
+        ],
         quotas=list(measurements.quota_forms(db, limited, principal)),
         forgotten_ids=forgotten_ids,
         truncated=sorted(cap.truncated),
         notifies_conditions=open_alerts.has_global_subscriber(db) if principal.namespaces is None else None,
         checked_at=format_timestamp(now_ms),
     )
-    return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 
 def with_schedules(form: StatusForm, unhealthy: Iterable[TroubledForm], pauses: Iterable[PausedForm]) -> StatusForm:

@@ -84,7 +84,7 @@ def list_endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[st
     """Return a page of visible endpoints with their health and backlog, ordered by namespace and name."""
     found = queries.endpoints(db, namespaces=principal.namespaces, after=after, limit=limit)
     rows = [
-        endpoint_form(row, queries.count_pending_deliveries(db, row), used=queries.has_deliveries(db, row))
+        endpoint_form(db, row, queries.count_pending_deliveries(db, row), used=queries.has_deliveries(db, row))
         for row in found
     ]
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)

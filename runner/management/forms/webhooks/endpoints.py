@@ -1,5 +1,6 @@
 """Builds responses about webhook endpoints."""
 
+import sqlite3
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -11,13 +12,14 @@ from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 from fencepost.runner.checkpoint.states.endpoint import NOT_FOUND, PROBE_EVERY_MS, denial_reason, health_of
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import Value
 
 _MINUTE: Final = "minute" if PROBE_EVERY_MS == 60_000 else f"{PROBE_EVERY_MS / 1_000:g} s"  # noqa: PLR2004 -- a minute
 
 
-def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
+def endpoint_form(db: sqlite3.Connection, row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
     """Build an endpoint's list entry, with its health but without the URL's path or header values.
 
     `waiting` counts its Pending deliveries, and `used` is whether any delivery is retained.
@@ -36,7 +38,7 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
         under_way=row.held,
         waiting=waiting,
         next_try=None if row.off or row.next_probe_ms is None else format_timestamp(row.next_probe_ms),
-        says=describe_endpoint_problem(row),
+        says=describe_endpoint_problem(db, row),
         used=used,
         row_revision=row.revision,
     )
@@ -69,7 +71,7 @@ def endpoint_waiting_reason(row: Endpoint, now_ms: int) -> WaitingForm | None:
             return WaitingForm(reason.value, f"endpoint {name}, which {state}", f"fencepost endpoint enable {name}")
 
 
-def describe_endpoint_problem(row: Endpoint) -> str | None:
+def describe_endpoint_problem(db: sqlite3.Connection, row: Endpoint) -> str | None:
     """Describe an endpoint's problem and its fix; None if it is healthy."""
     name = f"{row.namespace}/{row.name}"
     match health_of(row):
@@ -79,9 +81,16 @@ def describe_endpoint_problem(row: Endpoint) -> str | None:
             cause = "two 404 responses from Discord" if row.http_status == NOT_FOUND else "410 responses to two runs"
             return f"disabled after {cause}; `fencepost endpoint enable {name}` resumes deliveries"
         case "failing":
-            without_status = "no response" if row.failed_runs else "not sent"
-            last_result = without_status if row.http_status is None else f"HTTP {row.http_status}"
-            problem = f"{row.failures} consecutive attempts failed (last: {last_result}); see `fencepost show {row.failed_run}`"
+            problem = f"{row.failures} consecutive attempts failed (last: {_describe_last_failure(db, row)}); see `fencepost show {row.failed_run}`"
             if row.next_probe_ms is None:
                 return problem
             return f"{problem}. It is probed every {_MINUTE}; `fencepost endpoint enable {name}` retries immediately"
+
+
+def _describe_last_failure(db: sqlite3.Connection, row: Endpoint) -> str:
+    if row.http_status is not None:
+        return f"HTTP {row.http_status}"
+    finished = [each for each in queries.attempts(db, row.failed_run or "") if each.ended_ms is not None]
+    if finished and finished[-1].reason == "no_connection":
+        return "the connection or its certificate check failed"
+    return "no response" if row.failed_runs else "not sent"

@@ -87,9 +87,9 @@ class Oracle:
         schedule = self.schedules.get(work)
         if schedule and schedule.every_s <= FREQUENT_S and not self._lasting(work):
             if behaviour == "hangs":
-                self._begin(work, "schedules", 3 * schedule.every_s)
+                self._begin(work, "Failing work", 3 * schedule.every_s)
             elif behaviour == "is slow" and late_s > schedule.every_s:
-                self._begin(work, "schedules", 180)
+                self._begin(work, "Failing work", 180)
 
     def finished(self, work, run_id, outcome, late_s, *, is_live=True):
         if outcome == "fails":
@@ -106,13 +106,13 @@ class Oracle:
             if late_s <= 2 * schedule.every_s:
                 self.ended(work, "Resolved")
         elif outcome == "is lost":
-            self._begin(work, "schedules").names = {HOST, *schedule.names}
+            self._begin(work, "Failing work").names = {HOST, *schedule.names}
         elif outcome != "cancelled":
             schedule.failures += 1
             schedule.failed_runs.add(run_id)
             is_tolerated = schedule.failures == 1 or self._now_s() < schedule.succeeded_s + schedule.expect_s
             if not (schedule.every_s <= FREQUENT_S and is_tolerated) and not self._lasting(work):
-                self._begin(work, "schedules")
+                self._begin(work, "Failing work")
 
     def settled(self, work, run_id):
         """A rerun, backfill or resolution ends a schedule's problem only if no other run has failed."""
@@ -126,23 +126,23 @@ class Oracle:
         rejected = self._rejected_jobs.setdefault(work, set())
         rejected.add(run_id)
         if len(rejected) >= 10 and not self._lasting(work):
-            self._begin(work, "keep failing", RETRIED_S).began_s += RETRIED_S
+            self._begin(work, "Failing work", RETRIED_S).began_s += RETRIED_S
 
     def _job_finished(self, work, run_id, outcome):
         failed = self._failed_jobs.setdefault(work, set())
         (failed.discard if outcome == "succeeds" else failed.add)(run_id)
         self._streaks[work] = 0 if outcome == "succeeds" else self._streaks.get(work, 0) + 1
         if outcome in {"interrupted", "proved"}:
-            self._begin(work, "interrupted")
+            self._begin(work, "needs a decision")
         elif self._streaks[work] == 10:
-            self._begin(work, "jobs of")
+            self._begin(work, "Failing work")
         elif not failed:
             self.ended(work, "Resolved")
 
     def attested(self, work):
         if self._lasting(work):
             self.ended(work, "Stopped")
-            self._begin(work, "schedules", REVIEW_S)
+            self._begin(work, "Failing work", REVIEW_S)
 
     def ended(self, work, ending):
         for each in self._lasting(work):

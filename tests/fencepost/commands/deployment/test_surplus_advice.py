@@ -6,12 +6,9 @@ import re
 
 import pytest
 
-from fencepost import conditions
-from tests.support import incident
 from tests.support.console import console
 from tests.support.deployments import Site, hourly
 from tests.support.occurrences import hour_of
-from tests.support.pages import page_text
 from tests.support.recovering import UNNEEDED, Person
 
 
@@ -39,9 +36,6 @@ def test_the_printed_command_records_the_advised_outcome(tmp_path):
     listed = site.cli("runs --outstanding")
     assert "--done" not in listed
     (command,) = re.findall("fencepost (resolve .*)", listed)
-    status = incident.client(site.owner).full_status().value
-    (problem,) = (each for each in conditions.needing_action(status) if each.name == "outstanding")
-    assert f"If it is not needed: `fencepost {command}`" in page_text(problem)
     site.cli(command.replace("TEXT", "paid"))
     rows = json.loads(site.cli("runs --json"))
     assert [row["resolution"]["outcome"] for row in rows if "resolution" in row] == ["not_needed"]

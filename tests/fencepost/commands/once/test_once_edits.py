@@ -237,7 +237,7 @@ def test_a_dependants_day_is_outstanding_when_only_its_upstream_is_edited(bank):
         file=[hourly("tick", cron=EARLY, required=False, **FROM_THE_6TH)], options="--force"
     )
     bank.run_until("01-03T12:00")
-    bank.paste(bank.alert())
+    bank.paste(bank.offers())
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2, 3, 3), [])
 
 
@@ -420,8 +420,7 @@ def test_a_dependant_of_a_replaced_occurrence_has_its_backfill_after_a_change_of
     bank.deploy(file=[payment(LATE, timezone="Pacific/Auckland"), dependant])
     bank.run_until("01-03T00:00")
     assert outstanding(bank) == [("01-02T05:00", "upstream_settled")]
-    alert = bank.alert()
-    bank.paste(alert)
+    bank.paste(bank.offers())
     assert (sorted(bank.dates), outstanding(bank)) == (days(1, 1, 2, 2), [])
 
 

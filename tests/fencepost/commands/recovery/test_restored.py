@@ -79,7 +79,7 @@ def runs_in(site, state):
 
 async def counted(site):
     conditions = (await site.get("/v1/status"))["conditions"]
-    return {each["subject"]: each["count"] for each in conditions if each["name"] == "restored_runs"}
+    return {each["subject"]: each["count"] for each in conditions if "restored run" in each["cause"]}
 
 
 def lose(site, run_id):
@@ -268,7 +268,7 @@ async def test_status_prints_restored_runs_once_and_keeps_the_conditions_that_pa
     (line,) = await printed_problems(site)
     assert re.search("3 restored runs.*demo/payout, demo/report", line)
     conditions = (await site.get("/v1/status"))["conditions"]
-    assert {"unresolved", "jobs_interrupted"} <= {each["name"] for each in conditions if not each["is_symptom"]}
+    assert {"unresolved//", "outstanding/demo/pay"} <= {each["key"] for each in conditions if not each["is_pending"]}
 
     await attest_all(site)
     (other,) = (line for line in await printed_problems(site) if "restored run" not in line)
@@ -286,9 +286,8 @@ async def test_status_still_prints_work_that_was_lost_after_the_restore():
     lose(site, await submit(site, "later", idempotent=None, on_unknown="release"))
     problems = " ".join(await printed_problems(site))
     assert "2 runs with an unknown outcome on w1" in problems
-    assert "Required work has an unknown outcome: demo/payout" in problems
-    assert "Unhealthy schedules: demo/payout (unknown)." in problems
-    assert "1 by a restore, and the rest by an interruption" in problems
+    assert "This blocks later runs of demo/payout" in problems
+    assert re.search(r"needs a decision: demo/\w+ \(2 jobs\)", problems)
 
 
 @pytest.mark.parametrize(("value", "placeholder"), [("Rita", "NAME"), ("stopped", "TEXT"), ("OPS-7", "TEXT")])

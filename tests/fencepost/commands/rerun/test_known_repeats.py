@@ -93,7 +93,7 @@ async def test_partly_done_work_is_offered_only_for_resolution_and_its_rerun_nee
     site = await site_with(daily(**settings))
     run_id = site.fail(site.due(six(1)))
     await site.post("/v1/resolve", {"run_id": run_id, "outcome": "partly"})
-    for line in ("status", "runs --outstanding", f"show {run_id}"):
+    for line in ("runs --outstanding", f"show {run_id}"):
         printed = (await site.cli(line)).out
         assert ("fencepost rerun" in printed, f"fencepost resolve {run_id}" in printed) == (False, True)
     mark = (await site.get(f"/v1/runs/{run_id}"))["mark"]

@@ -51,10 +51,9 @@ def commands_in(reply, verb):
     return re.findall(f"`(fencepost {verb} .*?)`", " ".join(reply["warnings"]))
 
 
-@pytest.mark.parametrize("view", ["runs --outstanding", "status"])
-async def test_the_bulk_rerun_refunds_each_order_once(view):
+async def test_the_bulk_rerun_refunds_each_order_once():
     shop = await Shop().start("abc")
-    printed = (await shop.site.cli(view)).out
+    printed = await shop.listing()
     assert re.findall('parameters: order="(.)"', printed) == ["a", "b", "c"]
     (command,) = re.findall(BULK, printed)
     for _ in range(2):
@@ -77,7 +76,7 @@ async def test_no_override_is_named_if_a_repeat_is_safe(settings):
 
 async def test_the_bulk_rerun_covers_only_the_runs_that_were_shown():
     shop = await Shop().start("abcdefg")
-    (command,) = re.findall(BULK, (await shop.site.cli("status")).out)
+    (command,) = re.findall(BULK, (await shop.site.cli("runs --outstanding --limit 5")).out)
     assert await shop.paste(command) == Counter("abcde")
 
 

@@ -3,12 +3,9 @@
 import re
 
 import pytest
-from msgspec import convert
 
-from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, InputError
 from fencepost.models.rerun.marks import Mark
-from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.apply.rerun.reopen import check_rerun
 from fencepost.runner.checkpoint.ops import Acquire, Command, encode
@@ -19,7 +16,6 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.outstanding.outstanding_items import describe_if_outstanding
 from tests.support.costs import counting
 from tests.support.management import decoded
-from tests.support.pages import page_text
 from tests.support.required import BANK, DAY_MS, JOB, Site, schedule, site_with
 
 COMMAND = r"fencepost (?:rerun|backfill|redeliver) [^`\n]+"
@@ -440,11 +436,8 @@ async def test_every_interface_prints_the_same_command_with_a_mark(verb):
     (item,) = await site.items()
     command = item["action"]["command"]
     assert re.fullmatch(rf"fencepost {verb} .* --as-of g1r\d+", command)
-    for line in ("status", "runs --outstanding", f"show {run_id}" if run_id else "why demo/payout"):
+    for line in ("runs --outstanding", f"show {run_id}" if run_id else "why demo/payout"):
         assert await printed(site, line) == [command], line
-    conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    (page,) = (page_text(each) for each in conditions if each.name == "outstanding")
-    assert re.findall(COMMAND, page) == [command]
     await do(site, command)
 
 

@@ -14,18 +14,14 @@ from msgspec import convert
 from fencepost.cli.output import plain
 from fencepost.cli.text.change_text import format_outcome
 from fencepost.client.results import Result
-from fencepost.conditions import find_conditions
-from fencepost.conditions.pages import MAX_TEXT_CHARS
 from fencepost.models.recovery.attestations import HostAttested
 from fencepost.models.rerun.verdicts import Assessment
-from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import MAX_SUMMARIES
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support.console import console
 from tests.support.management import RECOVERY
 from tests.support.occurrences import HARMLESS
-from tests.support.pages import page_text
 from tests.support.required import DAY_MS, JOB, schedule, site_with
 
 DUE = 6 * 60
@@ -67,18 +63,12 @@ class Bank:
             assert re.search(r"\d+ more runs? may|Not shown: \d+", text), (view, text)
 
 
-async def page_of(site):
-    conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    found = [each for each in conditions if each.name == "outstanding"]
-    return page_text(*found)
-
-
 async def views_of(site, item):
     """Return the text that precedes the offered command, by view."""
     command, run_id = item["action"]["command"], item["run_id"]
     why = f"why demo/payout --from {site.at(DUE)} --to {site.at(DUE)}"
-    texts = {"page": await page_of(site)}
-    for line in ("status", "runs --outstanding", f"show {run_id}" if run_id else why):
+    texts = {}
+    for line in ("runs --outstanding", f"show {run_id}" if run_id else why):
         texts[line] = (await site.cli(line)).out
     assert [view for view, text in texts.items() if command not in text] == []
     views = {view: text.partition(command)[0] for view, text in texts.items()}
@@ -180,34 +170,6 @@ async def test_the_attestation_of_a_host_names_the_run_that_paid_before_its_bulk
     body = {"host": "web-1", "attempts": rows} | dict.fromkeys(("attester", "statement", "evidence"), "checked")
     printed = plain(format_outcome(Result(await site.post("/v1/attest/host", body, principal=RECOVERY), HostAttested)))
     assert printed.index(paid) < printed.index("fencepost rerun --host web-1")
-
-
-async def test_a_long_page_keeps_its_commands_and_counts_the_reasons_that_it_drops():
-    site = await site_with(daily())
-    run_id = site.fail(site.due(DUE))
-    site.clock.now_ms = site.start_ms + DAY_MS  # so that the manual runs leave a command to offer
-    bank = Bank(site)
-    for _ in range(7):
-        await bank.run_manually("succeeds")
-    (item,) = await site.items()
-    page = await page_of(site)
-    assert len(page) <= MAX_TEXT_CHARS
-    shown = sum(each in page for each in bank.confirmed)
-    assert shown > 0
-    before = page.partition(item["action"]["command"])[0]
-    assert (f"{7 - shown} runs that succeeded" in before, f"`fencepost show {run_id}`" in before) == (True, True)
-    assert (item["action"]["command"] in page, item["resolve_command"] in page) == (True, True)
-
-
-async def test_a_page_about_many_long_names_keeps_its_caution_and_command():
-    names = [letter * 64 for letter in "abcdef"]
-    site = await site_with(*map(schedule, names))
-    for name in names:
-        site.skip(1, 2, name=name)
-        await Bank(site).run_manually("succeeds", name)
-    page = await page_of(site)
-    assert len(page) <= MAX_TEXT_CHARS
-    assert re.search(r"succeeded.* `fencepost backfill [^`]+ --as-of \w+`", page), page
 
 
 def test_the_evidence_of_a_newer_voter_keeps_its_words_and_its_verdict_counts_as_doubt():

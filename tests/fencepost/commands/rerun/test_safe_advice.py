@@ -10,17 +10,14 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 import pytest
-from msgspec import convert
 
 import fencepost.testing
 from fencepost.cli.output import plain
 from fencepost.cli.text.change_text import format_outcome
 from fencepost.client.results import Result
-from fencepost.conditions import find_conditions
 from fencepost.errors import Exit
 from fencepost.models.recovery.attestations import HostAttested
 from fencepost.models.rerun.verdicts import SAFE_TO_REPEAT
-from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
@@ -29,7 +26,6 @@ from tests.support.console import console
 from tests.support.item_commands import command_of
 from tests.support.management import RECOVERY
 from tests.support.occurrences import HARMLESS
-from tests.support.pages import page_text
 from tests.support.required import BANK, DAY_MS, JOB, schedule, site_with
 
 DAY = 24 * 60
@@ -88,13 +84,8 @@ async def advice(site):
     """Return the advice, after checking that every interface prints the same caution before the same command."""
     (item,) = await site.items()
     command, caution = (item["action"]["command"], item["action"]["caution"]) if command_of(item) else (None, None)
-    (condition,) = (
-        each
-        for each in find_conditions(convert(await site.get("/v1/status"), StatusForm))
-        if each.name == "outstanding"
-    )
-    texts = [page_text(condition), item["note"] + " " + (command or "")]  # 0.7.0 prints the latter
-    lines = ["status", "runs --outstanding", *([f"show {item['run_id']}"] if item["run_id"] else ())]
+    texts = [item["note"] + " " + (command or "")]  # as 0.7.0 prints it
+    lines = ["runs --outstanding", *([f"show {item['run_id']}"] if item["run_id"] else ())]
     texts += [(await site.cli(line)).out for line in lines]
     for text in texts:
         assert re.findall(COMMAND, text) == ([command] if command else []), text
@@ -353,11 +344,8 @@ async def test_a_range_that_may_be_partly_done_says_to_check_each_day_before_it_
     site.skip(six(0), six(last_day), every=DAY)
     if is_in_doubt:
         await bank.trigger()
-    conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    pages = [page_text(each) for each in conditions if each.name == "outstanding"]
-    texts = [*pages, (await site.cli("status")).out, (await site.cli("runs --outstanding")).out]
-    warned = ["Check each occurrence" in text.partition("fencepost resolve")[0] for text in texts]
-    assert warned == [is_in_doubt and last_day > 0] * 3
+    before = (await site.cli("runs --outstanding")).out.partition("fencepost resolve")[0]
+    assert ("Check each occurrence" in before) == (is_in_doubt and last_day > 0)
 
 
 async def test_the_backfill_of_a_day_that_never_launched_is_not_called_a_repeat():
@@ -503,14 +491,10 @@ async def test_may_have_run_lifts_no_other_check():
 
 @pytest.mark.parametrize("earlier", [None, False, True])
 @pytest.mark.parametrize("latest", [None, False, True])
-async def test_the_advice_for_a_mass_failure_leads_to_each_job_that_a_bulk_rerun_passes_over(earlier, latest):
+async def test_a_bulk_rerun_leads_to_each_job_that_it_passes_over(earlier, latest):
     settings = {f"job{n}": earlier for n in range(10)} | {"last": latest}
     site, runs = await failed_jobs(**settings)
-    (line,) = (each for each in (await site.cli("status")).out.splitlines() if "11 jobs of task pay" in each)
-    (command,) = re.findall(COMMAND, line)
-    assert "may have had effects" in line.partition(command)[0]
-    assert command.endswith(" --dry-run") == (not latest) == (" --as-of " not in command)
-    printed = await site.cli(command)
+    printed = await site.cli(f"rerun --namespace demo --task pay{'' if latest else ' --dry-run'}")
     assert pending(site, runs) == [job for job in runs if settings[job] and latest]
     caution = "it may have run, wholly or in part"
     if not latest:  # a preview words it once, and each command cites it

@@ -4,17 +4,13 @@ import json
 import re
 
 import pytest
-from msgspec import convert
 
-from fencepost.conditions import find_conditions
 from fencepost.errors import Exit
 from fencepost.main import main
-from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access.events import RETENTION_MS
 from fencepost.runner.management.advice.rerun.edit_history import MAX_EDITS
 from tests.support.item_commands import command_of
-from tests.support.pages import page_text
 from tests.support.required import schedule, site_with
 from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 
@@ -86,9 +82,7 @@ async def test_after_an_edit_of_the_work_a_person_chooses_the_definition(batch, 
     items = await site.items()
     assert not any("action" in each for each in items)
     new, old = re.findall(RERUN, items[0]["note"])
-    conditions = find_conditions(convert(await site.get("/v1/status"), StatusForm))
-    texts = [page_text(each) for each in conditions if each.name == "outstanding"]
-    texts += [(await site.cli(line)).out for line in ("status", f"show {run_id}")[: 1 + is_required]]
+    texts = [(await site.cli(line)).out for line in ("runs --outstanding", f"show {run_id}")[: 1 + is_required]]
     for text in texts:
         assert re.search(r"edited since \(command.argv, command.env\)|First check every reason", text)
         assert set(re.findall(RERUN, text)) == {new, old}

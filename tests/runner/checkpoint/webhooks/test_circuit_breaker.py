@@ -198,9 +198,11 @@ def test_cluster_version_2_counts_unsent_deliveries(monkeypatch):
 
 def test_unsent_deliveries_are_reported_without_blaming_the_receiver():
     driver, untried = after_failures(*[UNSENT] * 5)
-    assert describe_endpoint_problem(row(driver)).startswith("5 consecutive attempts failed (last: not sent)")
+    assert describe_endpoint_problem(driver.db, row(driver)).startswith(
+        "5 consecutive attempts failed (last: not sent)"
+    )
     tried(driver, untried, 200)
-    assert (describe_endpoint_problem(row(driver)), row(driver).delivery_faults) == (None, None)
+    assert (describe_endpoint_problem(driver.db, row(driver)), row(driver).delivery_faults) == (None, None)
 
 
 def health_changes(driver):
@@ -268,3 +270,13 @@ def test_a_delivery_that_must_wait_does_not_hold_up_the_probe():
         fail(driver, run_id, {"retry_after_ms": 60 * MINUTE_MS if run_id == runs[0] else 0})
     driver.now_ms += MINUTE_MS
     assert driver.claimable() == [runs[1]]
+
+
+@pytest.mark.parametrize(("reason", "is_unsent"), [("no_connection", True), ("no_answer", False)])
+def test_a_failed_connection_is_not_called_a_missing_response(reason: str, is_unsent: bool) -> None:
+    driver = webhook_checkpoint()
+    for run_id in due(driver, *(n * 1_000 for n in range(1, 6))):
+        sent(driver, run_id)
+        answered(driver, run_id, 0, reason=reason, http_status=None)
+    problem = describe_endpoint_problem(driver.db, row(driver))
+    assert ("certificate" in problem, "no response" in problem) == (is_unsent, not is_unsent)

@@ -27,7 +27,8 @@ from fencepost.worker.protocol.leftover_work import HELPERS, LEFTOVER_WORK, desc
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
-from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
+from tests.support.failing_work import find_failures
+from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, severities, status
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
@@ -80,16 +81,16 @@ def reporting(worker, resources):
 async def test_a_mass_failure_is_one_alert_that_survives_a_failover_and_ends_with_the_reruns(one, worker):
     run_ids = await submit(one, 200)
     (page,) = await serve(worker, 60, failing(worker))
-    assert alerts([page]) == [("trigger", "demo/task_failing/mail")]
+    assert alerts([page]) == [("trigger", "demo/failing/mail")]
     assert page["payload"]["summary"] == "Critical: 200 jobs of task mail in demo failed"
     assert (page["payload"]["severity"], page["payload"]["custom_details"]["count"]) == ("critical", 200)
     assert "s3cret" not in str(page) + str(status(one, Principal("vic", "viewer")))
-    assert status(one).conditions[0].cause.endswith("the latest with: OSError: s3cret.")
+    assert status(one).failing_tasks[0].error == "OSError: s3cret"
     assert status(one, Principal("other", "operator", frozenset({"other"}))).conditions == []
     two = await fail_over(one, worker)
     assert await serve(worker, 150) == []
     await two.runner.submit_all([Rerun(operation(f"again {each}"), each) for each in run_ids])
-    assert alerts(await serve(worker, 90)) == [("resolve", "demo/task_failing/mail")]
+    assert alerts(await serve(worker, 90)) == [("resolve", "demo/failing/mail")]
     assert names(two) == []
 
 
@@ -111,13 +112,13 @@ async def test_occasional_failures_are_only_listed_and_do_not_hide_an_outage(one
             assert len(await serve(worker, 1, failing(worker, lambda: next(turns) % 20 == 0))) <= (prefix == "b")
 
     await background("a")
-    assert (one.states().count("Failed"), names(one)) == (12, ["jobs_failed"])
+    assert (one.states().count("Failed"), severities(one)) == (12, [("failing", "info")])
     await submit(one, 100)
     await serve(worker, 4, failing(worker))
     await background("b")
-    assert names(one) == ["task_failing"]
+    assert severities(one) == [("failing", "critical")]
     later_ms = one.clock.wall_ms() + failures.WINDOW_MS
-    assert failures.find_failures(one.log.db, later_ms).tasks == []
+    assert find_failures(one.log.db, later_ms).tasks == {}
 
 
 @scenario
@@ -365,12 +366,12 @@ async def test_many_subjects_share_an_alert_until_the_last_has_recovered(one, wo
     for n in range(8):
         await trigger_run(one, f"t{n}", f"s{n}")
     (page,) = await serve(worker, 60, failing(worker))
-    assert (alerts([page]), page["payload"]["custom_details"]["count"]) == ([("trigger", "unhealthy_schedules/*")], 8)
+    assert (alerts([page]), page["payload"]["custom_details"]["count"]) == ([("trigger", "failing/*")], 8)
     for n in range(7):
         await trigger_run(one, f"u{n}", f"s{n}")
     assert await serve(worker, 90) == []
     await trigger_run(one, "u7", "s7")
-    assert alerts(await serve(worker, 90)) == [("resolve", "unhealthy_schedules/*")]
+    assert alerts(await serve(worker, 90)) == [("resolve", "failing/*")]
 
 
 @scenario
@@ -379,7 +380,7 @@ async def test_a_new_rule_gets_present_conditions_and_a_namespaces_rule_only_its
     await submit(one, 10)
     assert len(await serve(worker, 60, failing(worker))) == 2
     await one.apply(rule("tenant", all_namespaces=UNSET))
-    assert alerts(await serve(worker, 60)) == [("trigger", "demo/task_failing/mail")]
+    assert alerts(await serve(worker, 60)) == [("trigger", "demo/failing/mail")]
 
 
 @scenario
@@ -452,9 +453,9 @@ def test_tasks_beyond_the_budget_of_a_search_are_judged_in_the_next(monkeypatch)
         await submit(one, 10)
         await submit(one, 10, "p", task="post")
         await serve(worker, 1, failing(worker))
-        first = failures.find_failures(one.log.db, one.clock.wall_ms())
+        first = find_failures(one.log.db, one.clock.wall_ms())
         assert ([each.task for each in first.tasks], first.is_complete) == (["mail"], False)
-        second = failures.find_failures(one.log.db, one.clock.wall_ms(), first)
+        second = find_failures(one.log.db, one.clock.wall_ms(), first)
         assert ([each.task for each in second.tasks], second.is_complete) == (["mail", "post"], True)
 
     monkeypatch.setattr(failures, "_MAX_SAMPLE_ROWS", 1)

@@ -1,5 +1,6 @@
 """Each newly outstanding occurrence pages once, on the real owner and state machine."""
 
+import re
 import sqlite3
 from contextlib import closing
 
@@ -52,12 +53,11 @@ async def resolve(one, *run_ids):
 
 
 @scenario
-async def test_one_failed_job_pages_with_its_commands_until_it_is_resolved(one, worker):
+async def test_one_failed_job_pages_with_one_next_step_until_it_is_resolved(one, worker):
     (run_id,) = await submit(one, "secret-id")
     (page,) = await serve(worker, 200, failing(worker))
     assert alerts([page]) == [("trigger", "demo/outstanding/pay")]
-    assert f"fencepost rerun {run_id}" in str(page)
-    assert "The latest of demo/pay, due" in str(page)
+    assert set(re.findall("`fencepost [^`]*`", str(page))) == {"`fencepost recover`"}
     assert "secret-id" not in str(page)
     assert b'fencepost_outstanding_occurrences{namespace="demo"} 1.0' in cluster_series(status(one), (), (), 0)
     outsider = status(one, Principal("other", "operator", frozenset({"other"})))
@@ -107,7 +107,7 @@ async def test_a_repaired_rule_gets_one_page_for_two_open_alerts_of_a_subject(on
 async def test_a_mass_failure_pages_once(one, worker):
     run_ids = await submit(one, *range(30))
     assert alerts(await serve(worker, 200, failing(worker))) == [("trigger", "demo/outstanding/pay")]
-    assert "task_failing" in names(one)
+    assert "failing" in names(one)
     await one.runner.submit_all([Rerun(operation(f"again {each}"), each) for each in run_ids])
     assert alerts(await serve(worker, 120)) == [("resolve", "demo/outstanding/pay")]
 
@@ -136,11 +136,10 @@ async def test_a_dependant_is_a_symptom_of_its_outstanding_upstream(one, worker)
 
 
 @scenario
-async def test_a_page_for_two_jobs_says_that_it_has_the_commands_of_one_and_ends_a_minute_after_both(one, worker):
+async def test_a_page_for_two_jobs_counts_them_and_ends_a_minute_after_both(one, worker):
     run_ids = await submit(one, "a", "b")
     (page,) = await serve(worker, 200, failing(worker))
-    assert sum(f"fencepost resolve {each}" in str(page) for each in run_ids) == 1
-    assert "commands for only 1 of the 2" in str(page)
+    assert page["payload"]["custom_details"]["count"] == 2
     await resolve(one, *run_ids)
     assert await serve(worker, 45) == []
     assert alerts(await serve(worker, 30)) == [("resolve", "demo/outstanding/pay")]

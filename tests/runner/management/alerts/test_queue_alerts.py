@@ -40,9 +40,9 @@ async def test_further_failures_wait_for_the_daily_page(one, worker):
     for job_id in "bcd":
         await submit(one, job_id)
         assert await serve(worker, 200, failing(worker)) == []
-    (page,) = await serve(worker, DAY_S - 200)
-    assert "demo/pay (4 jobs)" in str(page)
-    assert "fencepost resolve --namespace demo --task pay --one-off --outstanding" in str(page)
+    pages = await serve(worker, DAY_S - 200)
+    assert alerts(pages) == [("trigger", "demo/outstanding/pay#2"), ("resolve", "demo/outstanding/pay")]
+    assert pages[0]["payload"]["custom_details"]["count"] == 4
 
 
 @scenario
@@ -64,8 +64,7 @@ async def test_a_declared_job_pages_although_the_queue_fails_after_it(one, worke
     await worker.report(worker.finish(await worker.launched(), succeeded=False))
     await submit(one, "c")
     (page,) = await serve(worker, 200, failing(worker))
-    assert f"fencepost rerun {declared}" in str(page)
-    assert "resolve --namespace" not in str(page)
+    assert page["payload"]["custom_details"]["run_id"] == declared
     await submit(one, "d")
     assert await serve(worker, 300, failing(worker)) == []
 
@@ -76,7 +75,7 @@ async def test_the_daily_page_does_not_silence_a_task_that_begins_to_fail(one, w
     assert alerts(await serve(worker, 100, failing(worker))) == [PAGE]
     for n in range(12):
         await submit(one, f"b{n}")
-    assert alerts(await serve(worker, 200, failing(worker))) == [("trigger", "demo/task_failing/pay")]
+    assert alerts(await serve(worker, 200, failing(worker))) == [("trigger", "demo/failing/pay")]
 
 
 @scenario

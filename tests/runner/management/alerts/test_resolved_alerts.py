@@ -39,22 +39,20 @@ async def lose(one, worker, start):
 @scenario
 async def test_resolving_failed_jobs_ends_their_alert_and_undoing_it_pages_again(one, worker):
     run_ids = await submit(one, 12)
-    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/task_failing/mail")]
+    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/failing/mail")]
     await resolve(one, run_ids, "not_needed")
-    assert (alerts(await serve(worker, 90)), names(one)) == ([("resolve", "demo/task_failing/mail")], [])
+    assert (alerts(await serve(worker, 90)), names(one)) == ([("resolve", "demo/failing/mail")], [])
     await resolve(one, run_ids, "undo", key="undo")
-    assert alerts(await serve(worker, 90)) == [("trigger", "demo/task_failing/mail")]
+    assert alerts(await serve(worker, 90)) == [("trigger", "demo/failing/mail")]
 
 
 @scenario
 async def test_resolving_an_interrupted_job_ends_its_alert(one, worker):
     (run_id,) = await submit(one, 1)
     report = Quiet(**worker._of(run_id, 1), interrupted=Interruption("unknown", one.clock.wall_ms()))
-    assert alerts(await serve(worker, 70, lambda _: worker.report(report))) == [
-        ("trigger", "demo/jobs_interrupted/mail")
-    ]
+    assert alerts(await serve(worker, 70, lambda _: worker.report(report))) == [("trigger", "demo/outstanding/mail")]
     await resolve(one, [run_id])
-    assert (alerts(await serve(worker, 90)), names(one)) == ([("resolve", "demo/jobs_interrupted/mail")], [])
+    assert (alerts(await serve(worker, 90)), names(one)) == ([("resolve", "demo/outstanding/mail")], [])
 
 
 @scenario
@@ -77,7 +75,7 @@ async def test_a_job_that_turns_out_to_be_running_pages_until_a_person_resolves_
     await serve(worker, 90)
     other.slots = 0
     pages, _ = await asyncio.gather(serve(worker, 60), serve(other, 60))
-    key = f"demo/resolution_contradicted/{run_id}"
+    key = f"demo/outstanding/{run_id}"
     (page,) = (each for each in pages if each["dedup_key"].endswith(key))
     assert page["payload"]["summary"] == (
         "Critical: A job of mail in demo was resolved as not needed by operator,"
@@ -85,7 +83,7 @@ async def test_a_job_that_turns_out_to_be_running_pages_until_a_person_resolves_
     )
     await other.report(other.finish(claim))
     other.drop(claim)
-    assert "resolution_contradicted" in names(one)
+    assert "outstanding" in names(one)
     await resolve(one, [run_id], key="again")
     assert ("resolve", key) in alerts(await serve(worker, 90))
 

@@ -360,7 +360,7 @@ async def test_a_notification_rule_is_never_required():
     assert not site.row("mail").spec.is_required
 
 
-async def test_the_command_that_status_prints_closes_all_failures_of_a_queue():
+async def test_the_documented_command_closes_all_failures_of_a_queue():
     site = Site()
     for n in range(8):
         site.fail((await site.post("/v1/jobs", JOB | {"id": f"j{n}"}))["run_id"])
@@ -369,7 +369,8 @@ async def test_the_command_that_status_prints_closes_all_failures_of_a_queue():
     attest(site, cut_off)
     site.fail((await site.post("/v1/jobs", JOB | {"id": "other", "call": {"task": "mail"}}))["run_id"])
     assert {each["state"] for each in await site.items()} == {"Failed", "Quiesced"}
-    (command,) = (line for line in (await site.cli("status")).out.splitlines() if "resolve --namespace" in line)
-    printed = await site.cli(command.strip().replace("TEXT", "stale"))
+    states = "--state Failed --state Quiesced --state Cancelled --state Skipped"
+    work = "--namespace demo --task pay --one-off --outstanding"
+    printed = await site.cli(f"resolve {work} {states} --not-needed --because stale")
     assert (printed.code, "filters select only runs" in printed.err) == (0, False)
     assert [each["job_id"] for each in await site.items()] == ["other"]

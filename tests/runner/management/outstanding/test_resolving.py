@@ -229,15 +229,14 @@ async def test_a_success_that_a_restore_lost_contradicts_an_occurrence_without_a
     lost = run_id_of(CLUSTER, schedule_id, at(1), NOW_MS + HOUR_MS)
     report = Finish(run_id=lost, attempt=1, incarnation="a", ledger="l", succeeded=True, ended_ms=NOW_MS + HOUR_MS)
 
-    async def next_steps():
+    async def contradictions():
         site.live.commit(ReportOp("w1", report))
         conditions = decoded(await site.owner.ask("GET", "/v1/status"))["conditions"]
-        return [each["next_step"] for each in conditions if each["name"] == "resolution_contradicted"]
+        return [each["key"] for each in conditions if each["name"] == "outstanding"]
 
-    (next_step,) = await next_steps()
-    assert f"`fencepost resolve demo/tick --from {at(1)} --to {at(1)} --done" in next_step
+    assert await contradictions() == [f"outstanding/demo/tick@{at(1)}"]
     await resolve_range(site, 1, 1, "not_needed")
-    assert await next_steps() == []
+    assert await contradictions() == []
 
 
 async def test_a_resolution_survives_a_rename_and_pruned_work_still_needs_force(site):

@@ -26,17 +26,15 @@ async def launch_jobs(lost, running=0, **fields):
 
 async def pool_problems(owner, **more):
     status = msgspec.json.decode((await owner.ask("GET", "/v1/status", **more)).body, type=StatusForm)
-    return [each.message for each in find_conditions(status) if each.name == "pool_blocked"]
+    return [each.cause.partition(" This blocks ")[2] for each in find_conditions(status) if "ool default" in each.cause]
 
 
 @pytest.mark.parametrize(
-    ("lost", "running", "message"),
-    [(2, 0, "occupy 2 slots, so no other run can start in it."), (1, 1, "occupy 1 slot."), (1, 0, None), (0, 2, None)],
+    ("lost", "running", "blocked"),
+    [(2, 0, ["pool default."]), (1, 1, ["1 of 2 slots of pool default."]), (1, 0, []), (0, 2, [])],
 )
-async def test_status_names_a_full_pool_with_unknown_runs(lost, running, message):
-    expected = f"Pool default is full (limit 2), and runs with an unknown outcome {message}"
-    problems = await pool_problems(await launch_jobs(lost, running))
-    assert [each.partition(" Resolve")[0] for each in problems] == ([] if message is None else [expected])
+async def test_status_names_a_full_pool_with_unknown_runs(lost, running, blocked):
+    assert set(await pool_problems(await launch_jobs(lost, running))) == set(blocked)
 
 
 async def test_a_notification_does_not_wait_for_a_full_pool():
@@ -64,4 +62,4 @@ async def test_on_unknown_decides_whether_a_lost_job_holds_its_slot(given, shown
     job = decoded(await owner.ask("GET", "/v1/job", namespace="shop", id="0"))
     assert (job["state"], job["on_unknown"]) == ("Unknown", shown)
     assert decoded(await owner.ask("GET", "/v1/status"))["unresolved"] == held
-    assert len(await pool_problems(owner)) == bool(held)
+    assert bool(await pool_problems(owner)) == bool(held)

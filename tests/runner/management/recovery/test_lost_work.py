@@ -107,14 +107,14 @@ def test_an_attested_run_pages_only_after_its_attester_had_time(elapsed_ms, wait
     owner, _ = served(driver)
     owner.clock.now_ms = driver.now_ms + elapsed_ms
     status = incident.client(owner).read(api.status()).value
-    (found,) = [each.finding for each in find_conditions(status) if each.name == "unhealthy_schedules"]
+    (found,) = [each.finding for each in find_conditions(status) if each.name == "failing"]
     assert found.may_heal == waits
 
 
-def test_the_page_for_an_attested_run_that_never_launched_advises_a_rerun():
+def test_the_page_for_an_attested_run_that_never_launched_says_so():
     driver, run_id = lost(RESERVED)
     attest(driver, run_id)
     status = incident.client(served(driver)[0]).read(api.status()).value
-    (found,) = [each.finding for each in find_conditions(status) if each.name == "unhealthy_schedules"]
-    assert ("rerun it if it is still needed" in found.detail, "effects" in found.detail) == (True, False)
+    (found,) = [each.finding for each in find_conditions(status) if each.name == "failing"]
+    assert ("never launched" in found.cause, "may have run" in found.detail) == (True, False)
     assert "remain unknown" not in screens(driver, run_id)[1]

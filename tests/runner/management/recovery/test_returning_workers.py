@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from fencepost.conditions import TYPES
+from fencepost.conditions.failing import of_schedule
 from fencepost.runner.admission.listing import read_listing
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
@@ -20,12 +20,12 @@ from tests.support.runner import cancel
 
 
 def findings(driver):
-    """Return the label of each unhealthy schedule, and whether it refers to `recover`."""
+    """Return the state of each unhealthy schedule's run, and whether it refers to `recover`."""
     troubled = list(
         troubled_forms(driver.db, slices.complete(driver.db, scan_suspects(None, driver.now_ms)), driver.now_ms)
     )
-    form = SimpleNamespace(troubled=troubled, truncated=(), unresolved_hosts=(), failing_workers=(), workers=())
-    return [(each.label, each.awaits_decision) for each in TYPES["unhealthy_schedules"].detect(form)]
+    form = SimpleNamespace(errors={}, unresolved_hosts=(), failing_workers=(), workers=())
+    return [(each.state, of_schedule(each, form).awaits_decision) for each in troubled]
 
 
 def lose_and_cancel(driver, run_id, n=1):
@@ -60,7 +60,7 @@ def test_a_schedule_recovers_with_the_last_of_its_confirmations():
     first, second = driver.admitted(1_000), driver.admitted(2_000)
     for run_id in (first, second):
         lose_and_cancel(driver, run_id)
-    assert (confirm(driver, first), findings(driver)) == ([], [("demo/tick (unknown)", True)])
+    assert (confirm(driver, first), findings(driver)) == ([], [("Cancelling", True)])
     assert (confirm(driver, second), findings(driver)) == (["recovered"], [])
 
 
@@ -77,7 +77,7 @@ def test_a_confirmation_does_not_hide_an_earlier_failure():
     driver = owned_checkpoint(spec(retry=Retry(1)))
     driver.finish(driver.admitted(1_000), succeeded=False)
     run_id = lose_and_cancel(driver, driver.admitted(2_000))
-    assert (confirm(driver, run_id), findings(driver)) == ([], [("demo/tick (failed)", True)])
+    assert (confirm(driver, run_id), findings(driver)) == ([], [("Failed", True)])
 
 
 def test_a_confirmation_does_not_hide_that_a_success_is_overdue():
@@ -93,7 +93,7 @@ def test_an_attested_cancellation_awaits_a_resolution():
     driver = owned_checkpoint()
     run_id = lose_and_cancel(driver, driver.admitted())
     driver.attest(run_id)
-    assert findings(driver) == [("demo/tick (interrupted)", True)]
+    assert findings(driver) == [("Quiesced", True)]
     driver.do(Resolve(driver.operation(), run_id, "not_needed"))
     assert findings(driver) == []
 
@@ -105,9 +105,9 @@ def test_the_rerun_of_a_failure_does_not_refer_to_recover_and_can_be_resolved_on
     driver.do(Rerun(driver.operation(), run_id))
     driver.claim(run_id, 2)
     driver.admit(run_id, 2)
-    assert findings(driver) == [("demo/tick (failed)", False)]
+    assert findings(driver) == [("Active", False)]
     confirm(driver, lose_and_cancel(driver, run_id, 2), 2)
-    assert findings(driver) == [("demo/tick (cancelled)", False)]
+    assert findings(driver) == [("Cancelled", False)]
     driver.do(Resolve(driver.operation(), run_id, "not_needed"))
     assert findings(driver) == []
 

@@ -235,7 +235,7 @@ def test_other_problems_page_and_end_during_a_backlog_and_its_own_alert_survives
             await one.apply(tick("report", 86_400 * 365), key="apply report")
             await one.runner.submit(Trigger(operation("trigger report"), "demo", "report"))
             pages = await fail_a_payment(one, worker, "salaries", "other") + await serve(worker, 56, failing(worker))
-            keys = {"other/outstanding/salaries", "demo/unhealthy_schedules/report"}
+            keys = {"other/outstanding/salaries", "demo/failing/report"}
             assert set(alerts(pages)) == {("trigger", key) for key in keys}
 
             await fail_over(worker)

@@ -61,9 +61,13 @@ def test_a_healthy_retry_opens_no_alert(settings):
 
 @pytest.mark.parametrize(
     ("duration_s", "settings", "problem"),
-    [(150, {"succeeds": False}, "interrupted"), (150, {"expect_s": 200}, "overdue"), (750, {"every_s": 60}, "blocked")],
+    [
+        (150, {"succeeds": False}, "and then failed"),
+        (150, {"expect_s": 200}, "overdue"),
+        (750, {"every_s": 60}, "blocked"),
+    ],
 )
 def test_a_retry_that_goes_wrong_pages_with_its_own_problem(duration_s, settings, problem):
     _, (page,) = retry_slowly(duration_s, **settings)
-    assert f"demo/tick ({problem})" in page
+    assert problem in page
     assert "unknown outcome" not in page

@@ -8,18 +8,21 @@ from fencepost.cli.text.status_text import headline
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
+from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.status import retrying
-from fencepost.runner.management.api.status import probes
+from fencepost.runner.checkpoint.tables.status.failures import Failures
+from fencepost.runner.management.api.status import failing_work
 from fencepost.runner.schedule_spec import At, Retry
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
 from tests.support.costs import counting
-from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
+from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, severities, status
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
-ALERT = "demo/retries_failing/charge"
+ALERT = "demo/failing/charge"
+LISTED, PAGING = ("failing", "info"), ("failing", "warning")
 EVERY_2_MINUTES = Retry(100, 120_000, 1_000)
 HOURLY = Retry(100, 3_600_000, 1_000, 3_600_000)
 
@@ -59,19 +62,18 @@ def test_an_outage_is_listed_at_once_pages_once_and_ends_with_a_success():
     async def scenario(one, worker):
         await submit(one, 10)
         await serve(worker, 1, failing(worker))
-        _, verdict, note = plain(headline(status(one))).splitlines()
-        assert verdict == "Some work is being retried after an error."
-        assert "10 jobs of task charge in demo are being retried. Latest error: OSError: 's3cret' expired." in note
+        _, problem, error = plain(headline(status(one))).splitlines()
+        assert ("10 jobs of task charge in demo are being retried" in problem, "s3cret" in error) == (True, True)
         assert "s3cret" not in str(status(one, Principal("vic", "viewer")))
         assert status(one, Principal("other", "operator", frozenset({"dem"}))).retrying == []
-        assert (await serve(worker, 285, failing(worker)), names(one)) == ([], ["work_retrying"])
+        assert (await serve(worker, 285, failing(worker)), severities(one)) == ([], [LISTED])
 
         (page,) = await serve(worker, 60, failing(worker))
         assert (alerts([page]), page["payload"]["severity"]) == ([("trigger", ALERT)], "warning")
         assert "s3cret" not in str(page)
         assert "rerun" not in text(page)
         await submit(one, 10, "more")
-        assert (await serve(worker, 400, failing(worker)), names(one)) == ([], ["retries_failing"])
+        assert (await serve(worker, 400, failing(worker)), severities(one)) == ([], [PAGING])
 
         (end,) = await serve(worker, 240)
         assert alerts([end]) == [("resolve", ALERT)]
@@ -84,7 +86,7 @@ def test_an_outage_is_listed_at_once_pages_once_and_ends_with_a_success():
 @pytest.mark.parametrize(
     ("count", "report", "listed"),
     [
-        (9, {}, ["work_retrying"]),
+        (9, {}, [LISTED]),
         (10, {"retry_in_ms": 120_000}, []),
         (10, {"failure_kind": "retry_requested", "retry_request": "after_stop", "retry_after_ms": 0}, []),
     ],
@@ -93,7 +95,7 @@ def test_an_outage_is_listed_at_once_pages_once_and_ends_with_a_success():
 def test_other_retries_page_nobody(count, report, listed):
     async def scenario(one, worker):
         await submit(one, count)
-        assert (await serve(worker, 350, failing(worker, **report)), names(one)) == ([], listed)
+        assert (await serve(worker, 350, failing(worker, **report)), severities(one)) == ([], listed)
         assert one.states() == ["Pending"] * count
 
     run(scenario)
@@ -116,12 +118,12 @@ def test_jobs_that_wait_out_a_backoff_after_the_fix_do_not_page_again():
         await submit(one, 10, retry=HOURLY)
         assert alerts(await serve(worker, 350, failing(worker))) == [("trigger", ALERT)]
         await submit(one, 1, "good")
-        assert (alerts(await serve(worker, 400)), names(one)) == ([("resolve", ALERT)], ["work_retrying"])
+        assert (alerts(await serve(worker, 400)), severities(one)) == ([("resolve", ALERT)], [LISTED])
 
     run(scenario)
 
 
-@pytest.mark.parametrize(("failing_s", "expected"), [(1, "work_retrying"), (400, "retries_failing")])
+@pytest.mark.parametrize(("failing_s", "expected"), [(1, LISTED), (400, PAGING)])
 def test_a_running_retry_counts_as_failing_only_up_to_its_last_error(failing_s, expected):
     async def scenario(one, worker):
         async def keep_running(claim):
@@ -132,7 +134,7 @@ def test_a_running_retry_counts_as_failing_only_up_to_its_last_error(failing_s, 
         await submit(one, 10)
         await serve(worker, failing_s, failing(worker))
         await serve(worker, 350, keep_running)
-        assert (one.states().count("Active"), names(one)) == (10, [expected])
+        assert (one.states().count("Active"), severities(one)) == (10, [expected])
 
     run(scenario)
 
@@ -156,7 +158,7 @@ def test_jobs_that_use_up_their_attempts_are_not_reported_as_fixed():
     async def scenario(one, worker):
         await submit(one, 10, retry=Retry(4, 120_000, 1_000))
         pages = await serve(worker, 450, failing(worker))
-        assert alerts(pages) == [("trigger", ALERT), ("trigger", "demo/task_failing/charge"), ("resolve", ALERT)]
+        assert alerts(pages) == [("trigger", ALERT), ("trigger", f"{ALERT}#2"), ("resolve", ALERT)]
         assert text(pages[-1]).startswith("Expired")
 
     run(scenario)
@@ -171,7 +173,7 @@ def test_a_schedule_is_listed_but_no_webhook(monkeypatch):
         assert await serve(worker, 1, failing(worker), http_status=503) == [{}]
         (found,) = status(one).conditions
         assert found.cause.startswith("1 run of demo/tick is being retried.")
-        monkeypatch.setattr(probes, "MAX_LISTED", 0)
+        monkeypatch.setattr(failing_work, "MAX_LISTED", 0)
         assert names(one) == ["more_problems"]
 
     run(scenario)
@@ -187,9 +189,11 @@ def test_the_cost_is_flat_in_the_number_of_waiting_jobs(monkeypatch):
             await serve(worker, 1, failing(worker))
             await submit(one, count, f"postponed{count}-")
             await serve(worker, 1, failing(worker, retry_in_ms=3_600_000))
-            form, later_ms = status(one), one.clock.wall_ms() + retrying.FAILING_FOR_MS
+            form, later_ms = structs.replace(status(one), retrying=[]), one.clock.wall_ms() + retrying.FAILING_FOR_MS
             with counting(one.log.db) as cost:
-                (found,) = probes.with_retrying(one.log.db, form, OPERATOR, later_ms).retrying
+                failures = Failures(retried=slices.complete(one.log.db, retrying.scan_tasks(later_ms)))
+                search = failing_work.scan_failing_work(form, failures, OPERATOR, later_ms)
+                (found,) = slices.complete(one.log.db, search).retrying
             assert (found.count, found.has_more, found.keeps_failing) == (10, True, True)
             costs.append(cost)
         assert costs[1].ratio_to(costs[0]) < 1.2

@@ -6,6 +6,7 @@ import json
 import pytest
 from msgspec import structs
 
+from fencepost.conditions import find_conditions
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
@@ -208,7 +209,7 @@ async def test_a_full_list_is_reported_and_hides_no_long_wait(one, worker):
     await serve(worker, 70)
     for limit in (1, 2):
         status = slices.complete(one.log.db, scan_overview(one.management, OPERATOR, limit))
-        names = [each.name for each in status.conditions]
+        names = [each.name for each in find_conditions(status)]
         assert [names.count(each) for each in ("stranded", "long_wait", "more_problems")] == [limit, 1, 2 - limit]
 
 
@@ -273,10 +274,10 @@ def rule(kinds, **options):
 
 
 BEGUN = (
-    "Work in namespace demo has been unable to start for 5 minutes: no worker has the task post."
+    "Work in namespace demo has been unable to start for 5 minutes: no worker is able to run the task post."
     " Schedules, jobs and runs affected: 2. `fencepost status` has an example and the fix."
 )
-OVER = "Work in namespace demo recovered, or was removed, from this problem: no worker has the task post."
+OVER = "Work in namespace demo recovered, or was removed, from this problem: no worker is able to run the task post."
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,59 @@
+"""Words the work of a condition, and how its latest run ended."""
+
+import re
+from typing import Final
+
+from fencepost.models.status.interruptions import describe_interruption
+from fencepost.models.status.latest_run import LatestRunForm
+
+_PLAIN_JOB_ID: Final = re.compile(r"[\w-]+([:/][\w-]+)*", re.ASCII)
+"""Callers choose job IDs freely. One that could be an address, a link or markup stays out of messages."""
+_STATES: Final[dict[str | None, str]] = {
+    "Failed": "failed",
+    "Skipped": "was skipped",
+    "Cancelled": "was cancelled",
+    "Unknown": "has an unknown outcome",
+    "Cancelling": "has an unknown outcome",
+}
+
+
+def count_work(count: int, unit: str, *, has_more: bool = False, job_id: str | None = None) -> str:
+    """Return `3 jobs`, or `job ID` if there is only one."""
+    if count == 1 and job_id is not None and _PLAIN_JOB_ID.fullmatch(job_id):
+        return f"job {job_id}"
+    return f"{count:,} or more {unit}s" if has_more else f"{count:,} {unit}{'s' * (count != 1)}"
+
+
+def describe_end(run: LatestRunForm) -> str:
+    """Return the predicate of a sentence about an unsuccessful run, with its period."""
+    withdrawn = " Its rerun was withdrawn before it started." if run.rerun_withdrawn else ""
+    if run.failed_later:
+        end = f"lost an attempt, and then failed{_reason_suffix(run)}"
+    elif run.never_launched:
+        end = "never launched"
+    elif run.state == "Quiesced":
+        end = describe_interruption(run.stop_cause)
+    else:
+        end = _STATES.get(run.state, "did not succeed") + _reason_suffix(run)
+    return f"{end}{', and blocks its group' * run.blocks_group}.{withdrawn}"
+
+
+def describe_doubt(run: LatestRunForm) -> str:
+    """Return what a reader must not assume about a run that has no result; empty for any other."""
+    is_in_doubt = run.state in {"Quiesced", "Unknown", "Cancelling"} and not run.never_launched
+    return "It may have run, wholly or in part." if is_in_doubt else ""
+
+
+def exception_of(run: LatestRunForm) -> str | None:
+    """Return the class that a run raised, unless that was only its response to a timeout."""
+    return None if run.reason == "timeout" else run.exception
+
+
+def _reason_suffix(run: LatestRunForm) -> str:
+    if exception := exception_of(run):
+        return f" (raised {exception})"
+    if (run.reason == "exit" or run.failed_later) and run.exit_code is not None:
+        return f" (exit code {run.exit_code})"
+    if run.http_status is not None:
+        return f" (HTTP status {run.http_status})"
+    return f" ({run.reason.replace('_', ' ')})" if run.reason and run.state in {"Failed", "Skipped"} else ""

@@ -1,0 +1,108 @@
+"""The condition of runs whose outcome is unknown, with the work that they block."""
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from fencepost.conditions import health, restored
+from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
+from fencepost.models.outstanding.late import UnknownGroupForm
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import ConditionKey, UnresolvedHostForm
+from fencepost.models.wording import abbreviate, plural
+
+NAME: Final = "unresolved"
+
+catalog: Final = Catalog()
+
+
+@catalog.define(
+    NAME,
+    "critical",
+    subject="host; in a namespace, a required schedule or task",
+    cause="Work is *unconfirmed*: runs have an unknown outcome until their worker reports or an operator attests. They"
+    " can block their schedules and groups, and fill their pools.",
+    next_step=RUN_RECOVER,
+    notify_after_s=2 * SOON_S,
+)
+def _unresolved(status: StatusForm) -> Iterator[Finding]:
+    yield from (_of_host(each, status) for each in status.unresolved_hosts)
+    yield from (of_required_work(each, status) for each in status.unknown_required)
+    yield from restored.unconfirmed(status)
+    for pool in status.blocked_pools:
+        if not pool_holders(pool.name, status):  # they are in namespaces that the caller cannot see
+            cause = (
+                f"Pool {pool.name} is full, and runs with an unknown outcome occupy {plural(pool.unresolved, 'slot')}."
+            )
+            step = "Ask an operator of all namespaces to confirm them."
+            yield Finding(cause, pool.name, problem="pool_blocked", next_step=step, count=pool.unresolved)
+
+
+def _of_host(host: UnresolvedHostForm, status: StatusForm) -> Finding:
+    place = host.host or host.workers[0]
+    on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
+    if pods := host.worker_pods:
+        on_place = f" in {'pod' if len(pods) == 1 else 'pods'} {abbreviate(pods)}{on_place}"
+    work = ", ".join(host.work) + (f" and {host.more_work} more" if host.more_work else "")
+    blocked = describe_blocked(host.blocked_schedules, host.pools, status, host.blocked_groups)
+    workers = abbreviate([name for name in host.workers if name])
+    return Finding(
+        f"{plural(host.attempts, 'run')} with an unknown outcome{on_place}{work and f': {work}'}.{blocked}",
+        place,
+        count=host.attempts,
+        run_id=host.run_id,
+        detail=f"The latest is run {host.run_id}." + (workers and f" Workers: {workers}."),
+        names=work and f"{work}{on_place}",
+        began=host.claimed_at,
+        at=host.since,
+        awaits_decision=True,
+        is_restored=host.restored == host.attempts,
+        size=host.attempts,
+    )
+
+
+def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
+    """Report required work in its namespace too, whose rules do not receive the host's condition."""
+    # A group can span hosts, and can include tasks that are past their timeout, which no host counts.
+    are_restored = not status.past_timeout and all(host.restored == host.attempts for host in status.unresolved_hosts)
+    name, hosts = f"{group.namespace}/{group.name}", health.hosts_of(group.worker, status)
+    schedules = [name for host in hosts if name in host.blocked_schedules]
+    blocked = describe_blocked(schedules, [group.pool], status, group.blocked_groups)
+    return Finding(
+        f"Required work has an unknown outcome: {{}}.{blocked}",
+        group.name,
+        group.namespace,
+        label=f"{name} ({plural(group.count, 'run')})",
+        count=group.count,
+        explained_by=[*map(health.unresolved_key, hosts), ConditionKey("past_timeout", group.namespace, group.name)],
+        run_id=group.run_id,
+        began=group.claimed_at,
+        awaits_decision=True,
+        size=group.count,
+        pages_daily=group.is_by_default,
+        pages_once=not group.has_reminders,
+        is_restored=are_restored,
+    )
+
+
+def describe_blocked(
+    schedules: Sequence[str], pools: Collection[str | None], status: StatusForm, groups: int = 0
+) -> str:
+    """Return a sentence, with a leading space, on the work that waits for some runs; or nothing.
+
+    A group's name is a caller's text, so groups are only counted.
+    """
+    blocked = [f"later runs of {', '.join(schedules)}"] if schedules else []
+    if groups:
+        blocked.append(plural(groups, "group"))
+    for pool in status.blocked_pools:
+        if pool.name in pools:
+            share = "" if pool.unresolved >= pool.limit else f"{pool.unresolved} of {pool.limit} slots of "
+            blocked.append(f"{share}pool {pool.name}")
+    return f" This blocks {' and '.join(blocked)}." if blocked else ""
+
+
+def pool_holders(pool: str, status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions of the unconfirmed runs that hold slots of a pool."""
+    hosts = [health.unresolved_key(each) for each in status.unresolved_hosts if pool in each.pools]
+    stuck = (each for each in status.past_timeout if pool in each.pools)
+    return [*hosts, *(ConditionKey("past_timeout", each.namespace, each.task) for each in stuck)]

@@ -1,0 +1,36 @@
+"""How the run that stands for a problem ended."""
+
+from msgspec import Struct
+
+
+class LatestRunForm(Struct, frozen=True, kw_only=True):
+    """The latest unsuccessful run of a schedule or task.
+
+    Attributes:
+        run_id: null if the problem has no run.
+        exception: the class that its task raised, without its module.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
+            if that is not known.
+        never_launched: the ledger of its lost worker shows that it never launched.
+        failed_later: its last attempt failed, after an earlier one was lost.
+        rerun_withdrawn: its latest rerun was withdrawn before it started.
+        is_under_review: it was attested in the last 15 minutes, so notifications wait for the attester.
+        is_outstanding: its occurrence is outstanding.
+        blocks_group: its outcome is unknown, and no other work of its group can start until that is confirmed.
+    """
+
+    run_id: str | None = None
+    state: str | None = None
+    reason: str | None = None
+    ended_at: str | None = None
+    exit_code: int | None = None
+    http_status: int | None = None
+    exception: str | None = None
+    worker: str | None = None
+    stop_cause: str | None = None
+    never_launched: bool = False
+    failed_later: bool = False
+    rerun_withdrawn: bool = False
+    is_under_review: bool = False
+    is_outstanding: bool = False
+    blocks_group: bool = False

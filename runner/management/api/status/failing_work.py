@@ -1,0 +1,139 @@
+"""Describes the tasks whose one-off jobs are failing, and the work that is being retried."""
+
+import sqlite3
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.common import MAX_LISTED
+from fencepost.models.status.cluster import StatusForm
+from fencepost.models.status.conditions import FailingTaskForm, RetryingForm, UnsuccessfulJobsForm, plain_reason
+from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import UnsuccessfulJobs
+from fencepost.runner.checkpoint.tables.slices import Sliced, batches
+from fencepost.runner.checkpoint.tables.status import retrying
+from fencepost.runner.checkpoint.tables.status.failures import FailingTask, Failures, scan_failures
+from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.api.access.permissions import may_access, visible_error, visible_error_of
+from fencepost.runner.management.forms.interruptions import latest_run_form
+
+REUSE_S_PER_ROW: Final = 0.000_3
+"""About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
+MIN_REUSED_ROWS: Final = 2_000
+TASKS_PER_SLICE: Final = 5
+"""Each may count a thousand retries."""
+
+
+@dataclass(slots=True, eq=False)
+class FailureCache:
+    """Reuses an expensive search for failures, for a time in proportion to its cost."""
+
+    found: Failures = field(default_factory=Failures)
+    _until_mono_s: float = float("-inf")
+
+    def refresh(self, now_ms: int, mono_s: float) -> Sliced[None]:
+        if mono_s >= self._until_mono_s or self.found.rows_read < MIN_REUSED_ROWS:
+            self.found = yield from scan_failures(now_ms, self.found)
+            self._until_mono_s = mono_s + self.found.rows_read * REUSE_S_PER_ROW
+
+
+def scan_failing_work(form: StatusForm, failures: Failures, principal: Principal, now_ms: int) -> Sliced[StatusForm]:
+    """Add the first tasks, beginning with those that page, and the first schedules that are being retried."""
+    undecided = (key for key, jobs in failures.jobs.items() if not all(each.is_outstanding for each in jobs))
+    ranked = dict.fromkeys((*failures.paging, *undecided, *failures.retried, *failures.jobs))
+    tasks = [key for key in ranked if may_access(principal, key.partition("/")[0])]
+    for batch in batches(tasks[:MAX_LISTED], TASKS_PER_SLICE):
+        form = with_tasks((yield), form, batch, failures, principal, now_ms)
+    db = yield
+    schedules = list(islice(retrying.schedule_groups(db, principal.namespaces), MAX_LISTED + 1))
+    for batch in batches(schedules[:MAX_LISTED], TASKS_PER_SLICE):
+        db = yield
+        retried = (_retrying_form(db, principal, group, keeps_failing=False) for group in batch)
+        form = replace(form, retrying=[*form.retrying, *filter(None, retried)])
+    rest = tasks[MAX_LISTED:]
+    unlisted = [each for key in rest for each in failures.jobs.get(key, ())]
+    is_cut = {
+        "failing_tasks": any(key in failures.tasks for key in rest),
+        "unsuccessful_jobs": bool(unlisted),
+        "retrying": len(schedules) > MAX_LISTED or any(key in failures.retried for key in rest),
+    }
+    return replace(
+        form,
+        unlisted_jobs=sum(each.number for each in unlisted if not each.is_outstanding),
+        truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
+    )
+
+
+def with_tasks(
+    db: sqlite3.Connection, form: StatusForm, keys: Iterable[str], failures: Failures, principal: Principal, now_ms: int
+) -> StatusForm:
+    """Add what a search found about some tasks."""
+    failing, jobs, retried = list(form.failing_tasks), list(form.unsuccessful_jobs), list(form.retrying)
+    for key in keys:
+        if key in failures.tasks:
+            failing.append(_failing_task_form(db, failures.tasks[key], principal))
+        jobs += filter(None, (_jobs_form(db, each, now_ms) for each in failures.jobs.get(key, ())))
+        if key in failures.retried:
+            group = retrying.group_of_task(key)
+            retried += filter(None, [_retrying_form(db, principal, group, keeps_failing=failures.retried[key])])
+    return replace(form, failing_tasks=failing, unsuccessful_jobs=jobs, retrying=retried)
+
+
+def _failing_task_form(db: sqlite3.Connection, task: FailingTask, principal: Principal) -> FailingTaskForm:
+    run = queries.run(db, task.run_id)
+    error = None if run is None else visible_error(db, principal, run)
+    return FailingTaskForm(task.namespace, task.task, task.failed, task.run_id, error, _timestamp(task.since_ms))
+
+
+def _jobs_form(db: sqlite3.Connection, jobs: UnsuccessfulJobs, now_ms: int) -> UnsuccessfulJobsForm | None:
+    if (run := queries.run(db, jobs.run_id)) is None:  # it was pruned since the search
+        return None
+    namespace, _, task = jobs.key.partition("/")
+    success_ms = retrying.last_success_ms(db, jobs.key, now_ms)
+    latest = replace(latest_run_form(db, run, now_ms), ended_at=format_timestamp(jobs.ended_ms))
+    return UnsuccessfulJobsForm(
+        **asdict(latest),
+        namespace=namespace,
+        task=task,
+        outcome=jobs.outcome,
+        count=jobs.number,
+        has_more=jobs.has_more,
+        since=format_timestamp(jobs.first_ms),
+        last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
+        is_by_default=queries.schedule_of_record(db, run).spec.is_required_by_default,
+        restored=jobs.restored,
+        job_id=job_id(run.schedule),
+    )
+
+
+def _retrying_form(
+    db: sqlite3.Connection, principal: Principal, group: str, *, keeps_failing: bool
+) -> RetryingForm | None:
+    if (latest := retrying.latest_error(db, group)) is None:
+        return None
+    run, attempt = latest
+    count = retrying.count(db, group, retrying.MAX_COUNTED + 1)
+    return RetryingForm(
+        namespace=run.namespace,
+        task=run.needs if run.is_job else None,
+        schedule=None if run.is_job else run.schedule,
+        count=min(count, retrying.MAX_COUNTED),
+        has_more=count > retrying.MAX_COUNTED,
+        keeps_failing=keeps_failing,
+        run_id=run.run_id,
+        reason=plain_reason(attempt.reason),
+        exit_code=attempt.exit_code,
+        exception=exception_class(attempt),
+        error=visible_error_of(principal, run, attempt),
+        ended_at=_timestamp(attempt.ended_ms),
+        since=_timestamp(retrying.first_error_ms(db, group)),
+    )
+
+
+def _timestamp(at_ms: int | None) -> str | None:
+    return None if at_ms is None else format_timestamp(at_ms)
