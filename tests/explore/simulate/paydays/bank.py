@@ -178,7 +178,7 @@ class Bank:
             self._retime(terms, listed)
 
         before, unshifted_until = forecast.coming, forecast.unshifted_until
-        forecast.deploy(terms, now, self._debts.keys(), self._doubted_until())
+        forecast.deploy(terms, now, self._debts.keys(), self._doubted_until(), self._superseded_until)
         added = forecast.coming.keys() - before.keys()
         last_due = max([*self._debts, *self._excused], default=date.min)
         self._left_out |= {day for day in added if day <= min(last_due, unshifted_until)}

@@ -66,12 +66,13 @@ class Forecast:
         passed = (each for each in self.times if each <= now)
         self.times = (*passed, *listed, *(each for each in own if each > max([now, *listed])))
 
-    def deploy(self, terms, now, past, doubted_until):
+    def deploy(self, terms, now, past, doubted_until, superseded_until):
         """Place every coming payday again. One whose nominal time has passed keeps that time.
 
         Args:
             past: the dates that have fallen due, which are never placed again.
             doubted_until: the dates up to here may have been paid in lost history, so that no other waits for them.
+            superseded_until: the former times among those. They are skipped even if they move.
         """
         recent = (each for each in self.times if each.date() >= terms.date_of(now) - DAY)
         times = {each.date(): each for each in recent if each.date() not in past}
@@ -88,7 +89,7 @@ class Forecast:
         self.coming = dict(sorted({each.day: each for each in placed if each is not None}.items()))
 
         # A moved payday waits for an earlier one that does not move.
-        skipped_until = min(doubted_until, self.unshifted_until)
+        skipped_until = max(min(doubted_until, self.unshifted_until), superseded_until)
         payable = [each for each in self.coming.values() if each.can_run and each.day > skipped_until]
         for each, due in zip(payable, accumulate((each.due for each in payable), max), strict=True):
             self.coming[each.day] = replace(each, due=due)
