@@ -1,6 +1,7 @@
 """Payday plans: fixed seeds pass, and short plans kill the mutants named `paydays: ...`."""
 
 import ast
+import sys
 from collections import Counter
 from datetime import date
 from pathlib import Path
@@ -161,7 +162,7 @@ def test_the_bank_imports_no_product_code(module):
     nodes = ast.walk(ast.parse(Path(module.__file__).read_text()))
     imported = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
     own = {forecast.__name__, terms.__name__, "tests.explore.simulate.careless.timetable"}
-    assert imported - own <= {"collections", "copy", "dataclasses", "datetime", "itertools", "typing", "zoneinfo"}
+    assert imported - own <= sys.stdlib_module_names
 
 
 def test_an_edit_does_not_bring_back_an_early_payday_that_a_pause_left_outstanding():
