@@ -61,17 +61,18 @@ async def fetch_schedule_zone(session: Session, params: Mapping[str, str]) -> st
 
 @dataclass(frozen=True, slots=True)
 class PageContext:
-    """The user, the untrusted path and query parameters, the console's time in UTC and `fetch_schedule_zone`."""
+    """The user, the untrusted path and query parameters, the time in UTC, the relative root URL and `fetch_schedule_zone`."""
 
     session: Session
     params: Mapping[str, str]
     now: datetime
+    root: str = "./"
     schedule_zone: str | None = None
 
     @property
     def times(self) -> Times:
         """The time formatter for this user's zone."""
-        return Times(self.now, self.session.zone, self.session.browser_zone, self.schedule_zone)
+        return Times(self.now, self.session.zone, self.session.browser_zone, self.schedule_zone, self.root)
 
     async def read[T](self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Query the API as this user, through the cache; see `Account.read`."""

@@ -218,7 +218,7 @@ class Site:
     ) -> PageContext:
         """Build the page context; form fields override path parameters, which override the query."""
         params = Params(join_range_times({**request.query, **request.match_info, **form}))
-        return PageContext(session, params, self._now(), await fetch_schedule_zone(session, params))
+        return PageContext(session, params, self._now(), _root_url(request), await fetch_schedule_zone(session, params))
 
     def _common_data(self, request: web.Request) -> dict[str, object]:
         """Return the data for every template: the console's root URL, the list of pages and this page's URL."""

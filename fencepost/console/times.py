@@ -8,6 +8,7 @@ from typing import Final, Literal
 from markupsafe import Markup
 
 from fencepost.console.controls import strip_controls
+from fencepost.console.wording import Link, reword
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.zones import zone
 
@@ -42,12 +43,14 @@ class Times:
 
     Attributes:
         schedule_zone: that of the schedule which the whole page is about, for times that are given without a zone.
+        root: the URL of the console's root, relative to the page.
     """
 
     now: datetime
     zone: str
     browser_zone: str
     schedule_zone: str | None = None
+    root: str = "./"
 
     @property
     def zone_text(self) -> str:
@@ -131,14 +134,18 @@ class Times:
         return Markup('<time datetime="{}" data-age="{}">{}</time>').format(timestamp, kind, text)
 
     def message_html(self, text: str, after: str | None = None) -> Markup:
-        """Escape a message, localizing its timestamps and rendering backticks as code.
+        """Escape a voter's message and `reword` it, localizing its timestamps and rendering backticks as code.
 
         `after` is a timestamp that the page shows just before the message; see `then`.
         """
         first = _TIMESTAMP.search(f"{after or ''} {text}")
-        return Markup("").join(
-            self._format_token(each, first[0] if first else "") for each in _TOKENS.split(str(strip_controls(text)))
-        )
+
+        def format_part(part: str | Link) -> Markup:
+            if isinstance(part, Link):
+                return Markup('<a href="{}">{}</a>').format(self.root + part.path, self.localize(part.label))
+            return Markup("").join(self._format_token(each, first[0] if first else "") for each in _TOKENS.split(part))
+
+        return Markup("").join(map(format_part, reword(str(strip_controls(text)))))
 
     def localize(self, text: str) -> Markup:
         """Escape text that may be a user's, and change only its timestamps."""

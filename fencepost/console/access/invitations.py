@@ -32,7 +32,7 @@ def decode_invitation(text: str) -> Invitation:
     if not _HEADER_VALUE.fullmatch(invitation.secret):
         raise InputError("the invitation is damaged; copy it again")
     if invitation.role not in BROWSER_ROLES:
-        raise InputError(f"this invitation is for a {invitation.role} credential; redeem it with `fencepost join DIR`")
+        raise InputError(f"this invitation is for a {invitation.role} credential; it can only be redeemed on a host")
     return invitation
 
 
@@ -47,7 +47,7 @@ async def activate_token(voters: AsyncClient, invitation: Invitation, token: str
     if not _TOKEN.fullmatch(token):
         raise InputError("the token was altered; paste the invitation again")
     call = JOIN_CLUSTER.call(JoinBody(hashlib.sha256(token.encode()).hexdigest(), AUDITED_HOST))
-    renewal = f"ask an operator to run `fencepost credential rotate {invitation.name}`"
+    renewal = f"ask an operator to rotate the credential {invitation.name}, which gives a new invitation"
     try:
         await voters.change(call, invitation.secret.encode(), key, sent_before=False)
     except Unauthenticated:

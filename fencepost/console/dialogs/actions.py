@@ -118,6 +118,9 @@ async def _load_repeat(ctx: PageContext) -> DialogData:
     fetched = await ctx.fetch(api.run(ctx.params["run_id"]))
     if (run := fetched.value) is None:
         return {**_run_data(None), **_NO_OTHER_RUNS, "count": 0, "error": fetched.error}
+    if ctx.param("upstream") and run.state == "Quiesced" and not run.resolution:
+        error = "it stopped without a result, so first answer whether its work was done."
+        return {**_run_data(run), **_NO_OTHER_RUNS, "count": 0, "error": error, "canceller": None, "errors": ()}
     return {
         **_run_data(run),
         "fields": _with_mark(ctx.params, run.mark),
@@ -326,10 +329,7 @@ def _describe_enable(result: ScheduleSwitched) -> str:
 def _describe_left_out(result: ScheduleSwitched) -> str:
     if not result.skipped:
         return ""
-    left_out = plural(result.skipped.count, "occurrence")
-    return (
-        f"The pause left out {left_out}. {result.skipped.backfill(include_skipped=False).advise('To run that work')}."
-    )
+    return f"The pause left out {plural(result.skipped.count, 'occurrence')}, which only a backfill runs."
 
 
 def _describe_drain(result: Drained) -> str:

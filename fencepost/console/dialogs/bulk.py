@@ -10,7 +10,7 @@ from fencepost.console.account import Account
 from fencepost.console.chains import find_awaiting_upstream
 from fencepost.console.dialogs.bulk_choices import OVERRIDES
 from fencepost.console.dialogs.form_keys import FormKey
-from fencepost.console.dialogs.resolving import decision, offer_backfills
+from fencepost.console.dialogs.resolving import decision, dependants_of
 from fencepost.console.filters import selection_filter
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure, InputError
@@ -76,7 +76,7 @@ class BulkRun:
         states: the number of changed runs in each resulting state.
         left: the number of refused runs by reason.
         warnings: the number of reruns that no worker can start, by reason.
-        commands: the offers to backfill the dependants of resolved runs, as keys.
+        dependants: the number of resolved runs after which each dependant needs a backfill.
         in_doubt: the number of reruns that may repeat an effect.
     """
 
@@ -86,7 +86,7 @@ class BulkRun:
         self._after, self._batch = form.get("after") or None, form.get("batch", "").encode()
         self.states, self.left = _counts(form.get("states", "{}")), _counts(form.get("left", "{}"))
         self.warnings = _counts(form.get("warnings", "{}"))
-        self.commands = _counts(form.get("commands", "{}"))
+        self.dependants = _counts(form.get("dependants", "{}"))
         self.in_doubt = int(form.get("in_doubt", "0"))
         # The previewed runs that are still to be sent; None if the action covers every match.
         self._previewed = set(form["previewed"].split()) if "previewed" in form else None
@@ -98,7 +98,7 @@ class BulkRun:
         position = {"after": self._after or "", "batch": self._batch.decode(), "in_doubt": str(self.in_doubt)}
         if self._previewed is not None:
             position["previewed"] = " ".join(sorted(self._previewed))
-        counts = {"states": self.states, "left": self.left, "warnings": self.warnings, "commands": self.commands}
+        counts = {"states": self.states, "left": self.left, "warnings": self.warnings, "dependants": self.dependants}
         return {**self._form, **position, **{name: json.dumps(each) for name, each in counts.items()}}
 
     @property
@@ -123,11 +123,12 @@ class BulkRun:
         if self._batch:
             path = _BATCHES[self._action]
             because = self._form.get("because", "").strip()
-            results = (await account.change(Change(path, BatchResult, body=self._batch), key, because)).value.results
+            batch = (await account.change(Change(path, BatchResult, body=self._batch), key, because)).value
+            results = batch.results
             self.states.update(str(each.state) for each in results if each.refusal is None)
             self.left.update(each.refusal.message for each in results if each.refusal is not None)
             self.warnings.update(each.warning for each in results if each.warning)
-            self.commands.update(offer for each in results for offer in offer_backfills(each))
+            self.dependants.update(dependants_of(batch))
             self.in_doubt += sum(each.in_doubt is True for each in results)
             self._batch = b""
         return self._after is not None

@@ -68,7 +68,7 @@ class Outcome:
         fields: the form that continues a bulk action.
         awaits_stop: the change is done, but the work that it asked to stop may still be running.
         review: after an attestation, the query of the page that asks whether its work was done.
-        backfills: after a resolution, those that run the dependants of the work.
+        backfills: those that run the dependants of resolved work, or what a dependant's pause left out.
         held_by: after a refused trigger, the run that holds its period.
         missed: after an enable, what the pause has missed.
     """
@@ -163,7 +163,7 @@ def _finished_batches(action: SelectionAction, run: BulkRun, progress: str, key:
     if others := run.left[NOT_PREVIEWED.message]:  # these are not part of the total in `progress`
         left.append(f"The preview left out {plural(others, 'other run')}.")
     undo = ["To undo a resolution, open its run."] if action.verb == "resolve" and run.states else []
-    detail = " ".join([*warnings, *left, *undo, describe_dependants(list(run.commands))]).rstrip()
+    detail = " ".join([*warnings, *left, *undo, describe_dependants(run.dependants)]).rstrip()
     if key.sent_before and CHANGED_SINCE_PREVIEW in run.left and not run.states:
         # An earlier submission of this form may be what changed them.
         title = f"These runs may already have been {_PARTICIPLES[action.verb]}."

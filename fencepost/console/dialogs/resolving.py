@@ -1,14 +1,14 @@
 """The dialogs that resolve one run, a period or a schedule's range: their data, request bodies and result messages."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import get_args
 
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.console.context import PageContext
 from fencepost.console.filters import to_utc
-from fencepost.models.bulk import BatchResult, ItemResult
-from fencepost.models.common import ActionForm, cautioned_commands
+from fencepost.models.bulk import BatchResult
+from fencepost.models.common import ActionForm
 from fencepost.models.outstanding.resolutions import (
     Decision,
     OccurrencesForm,
@@ -19,6 +19,8 @@ from fencepost.models.outstanding.resolutions import (
     ResolvePeriodBody,
     ResolveRangeBody,
 )
+from fencepost.models.schedules import ScheduleSwitched
+from fencepost.models.wording import abbreviate
 
 
 def decision(form: Mapping[str, str]) -> Decision:
@@ -59,13 +61,13 @@ async def load_range(ctx: PageContext) -> Mapping[str, object]:
 
 def describe_run(result: Resolved) -> str:
     removed = "" if result.resolution else "The resolution is removed."
-    return removed or describe_dependants(offer_backfills(result))
+    return removed or describe_dependants(dependants_of(result))
 
 
 def describe_range(result: RangeResolved) -> str:
     left = f" {plural(_count(result.left), 'other is', 'others are')} unchanged." if result.left else ""
     changed = plural(_count(result.changed), "occurrence is", "occurrences are")
-    return f"{changed} updated.{left} {describe_dependants(offer_backfills(result))}".rstrip()
+    return f"{changed} updated.{left} {describe_dependants(dependants_of(result))}".rstrip()
 
 
 def _warnings(result: PeriodResolved) -> str:
@@ -84,22 +86,23 @@ def describe_empty_range(result: RangeResolved) -> str:
     return "" if result.changed else "No occurrence in this period could be changed."
 
 
-def offer_backfills(result: Resolved | RangeResolved | ItemResult) -> list[str]:
-    """Return the sentences that offer each backfill of a dependant of work that is done."""
-    found = cautioned_commands(result.actions or (), result.commands or ())
-    return [f"{caution or ''} To run them: `{command}`.".lstrip() for caution, command in found]
-
-
 def backfills_of(result: object) -> list[ActionForm]:
-    """Return the backfills that a resolution's response offers; none for any other response."""
+    """Return the backfills that the response to a resolution or an enable offers; none for any other response."""
     if isinstance(result, BatchResult):
         return [action for each in result.results for action in each.actions or ()]
+    if isinstance(result, ScheduleSwitched) and result.skipped:
+        return [result.skipped.backfill(include_skipped=False)]
     return result.actions if isinstance(result, Resolved | RangeResolved) else []
 
 
-def describe_dependants(offers: Sequence[str]) -> str:
-    """Introduce the `offer_backfills` of resolved work; empty if there are none."""
-    return " ".join(["Its dependants do not start by themselves.", *offers]) if offers else ""
+def dependants_of(result: Resolved | RangeResolved | BatchResult) -> list[str]:
+    return [each.schedule for each in backfills_of(result) if each.schedule]
+
+
+def describe_dependants(names: Iterable[str]) -> str:
+    """Name the dependants of work that is resolved as done; empty if there are none."""
+    listed = abbreviate(list(dict.fromkeys(names)))
+    return listed and f"Its dependants do not start by themselves, and need a backfill: {listed}."
 
 
 def _count(occurrences: Sequence[OccurrencesForm]) -> int:

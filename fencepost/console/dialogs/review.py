@@ -177,7 +177,7 @@ def _resolution_of_one(form: Mapping[str, str]) -> ResolveBatchBody:
 
 
 def _describe_dependants(batch: BatchResult) -> str:
-    return resolving.describe_dependants([offer for each in batch.results for offer in resolving.offer_backfills(each)])
+    return resolving.describe_dependants(resolving.dependants_of(batch))
 
 
 def _describe_refusal(batch: BatchResult) -> str:

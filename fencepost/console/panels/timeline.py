@@ -66,17 +66,14 @@ class Step:
 
 
 def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
-    """Convert a run's audit events to display steps, oldest first, plus its current state if unfinished or Unknown.
-
-    A granted permit is mentioned in the preceding step instead of getting its own.
-    """
+    """Convert a run's audit events to display steps, oldest first, plus its current state if unfinished or Unknown."""
     steps: list[Step] = []
     attempts = {attempt.n: attempt for attempt in run.attempts}
     for event in reversed(run.events):
         attempt = attempts.get(event.attempt or 0)
-        if event.op == "admit" and steps:
-            steps[-1] = replace(steps[-1], detail=_comma_join(steps[-1].detail, "permit granted"))
-        elif event.op == "claim":
+        if event.op == "admit":
+            continue
+        if event.op == "claim":
             claimant = (event.fact and event.fact.worker) or (attempt.worker if attempt else None)
             title = _comma_join(f"Attempt {event.attempt}", claimant)
             steps.append(Step(event.at, title, _describe_backoff(attempts.get((event.attempt or 0) - 1), event)))
@@ -144,7 +141,7 @@ def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
         case "Cancelling" if not (attempt and attempt.unresolved):
             yield Step(None, "Stopping", "not confirmed yet", state="cancelling", known=False, worker=worker)
         case "Cancelling" | "Unknown" if run.never_launched:
-            yield Step(None, "Never launched", "according to its worker’s ledger", state="unknown", known=False)
+            yield Step(None, "Never launched", "according to its worker’s records", state="unknown", known=False)
         case "Cancelling" | "Unknown" if run.process_exited:
             yield Step(None, "Unconfirmed", "its result; its process has exited", state="unknown", known=False)
         case "Cancelling" | "Unknown":

@@ -131,7 +131,7 @@ def refusal_problem(code: str, detail: Mapping[str, object] = frozendict(), advi
     advice = advice or explain_refusal(code, detail)
     is_lost = code in LOST_RESULT_CODES  # not a 503, because no retry can resolve it
     title, verdict = ("Outcome Unknown", "Outcome unknown") if is_lost else (TITLES[status], "Refused")
-    summary = str(advice) if advice.command is None else advice.summary
+    summary = advice.summary if advice.command or "--" in advice.fix else str(advice)
     fields = {**with_text_fields(detail), "summary": f"{verdict}: {summary}.", "command": advice.command}
     certainty: Certainty = "unknown" if is_lost else "not_done"
     return Problem(status, title, f"{verdict}: {advice}.", certainty, code=code, fields=fields)

@@ -51,7 +51,7 @@ async def test_a_typed_range_may_end_in_the_future_and_can_be_changed():
         dialog, outcome = await act(site, "backfill", query)
         assert "7 runs are queued" in outcome
         form = await site.get(f"act/backfill?{backfill_query(dialog)}")
-    assert re.findall(r'name="(?:from|to)" value="[^T]+T([^"]+)"', form) == ["00:00:15", "00:02:00"]
+    assert re.findall(r'name="(?:from|to)_time" value="([^"]+)"', form) == ["00:00:15", "00:02:00"]
 
 
 @pytest.mark.parametrize(("shift", "first", "last"), [(PREVIOUS, "01-22", "01-24"), (NEXT, "01-25 12:00", "01-27")])

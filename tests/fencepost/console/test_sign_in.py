@@ -137,8 +137,8 @@ async def test_a_refused_request_leaves_the_invitation_unused(invited):
         (invitation()[:-9], "a" * 64, "not whole"),
         (invitation(secret="é\n"), "a" * 64, "damaged"),
         (invitation(secret="t" * 64), "a" * 64, "replaced or revoked"),
-        (invitation("recovery"), "a" * 64, "fencepost join DIR"),
-        (invitation("worker"), "a" * 64, "fencepost join DIR"),
+        (invitation("recovery"), "a" * 64, "redeemed on a host"),
+        (invitation("worker"), "a" * 64, "redeemed on a host"),
         (invitation(), "password", "altered"),
     ]:
         assert error in await submit(site, "join", invitation=text, token=token)

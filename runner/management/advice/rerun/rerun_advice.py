@@ -20,7 +20,7 @@ from fencepost.runner.management.advice.rerun.repeat_evidence import assess_run
 from fencepost.runner.management.advice.rerun.verdict import describe_edit
 from fencepost.worker.protocol.kinds import kind_of
 
-_OLD_DEFINITION: Final = ReasonForm("edited", "The command runs the old definition, and --current the new one.")
+_OLD_DEFINITION: Final = ReasonForm("edited", "A rerun uses the old definition, and --current the new one.")
 
 
 class RerunAdvice(NamedTuple):

@@ -318,5 +318,5 @@ def _chain_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
 def _cancellation(run_id: str) -> str:
     return (
         f"try `fencepost cancel {run_id} --pending` at once; a free worker may have started that run already,"
-        " so if the command is refused, check whether the work was done twice"
+        " so if that is refused, check whether the work was done twice"
     )

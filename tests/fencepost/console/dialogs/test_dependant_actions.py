@@ -1,5 +1,8 @@
 """The console names the dependants that a rerun starts, and what a dependant's pause left out."""
 
+from html import unescape
+from urllib.parse import unquote
+
 import pytest
 
 from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields, serve
@@ -31,8 +34,8 @@ async def test_enabling_a_dependant_shows_the_backfill_of_its_pause():
         await site.sign_in()
         fields = hidden_fields(await site.get("act/enable?schedule=demo/report"))
         text = await (await site.post("act/enable", **fields, because="fixed")).text()
-    assert "The pause left out 2 occurrences." in text
-    assert f"fencepost backfill demo/report --from {at(1)} --to {at(2)}" in text
+    assert "The pause left out 2 occurrences" in text
+    assert f"act/backfill?schedule=demo/report&from={at(1)}&to={at(2)}" in unquote(unescape(text))
 
 
 async def test_a_backfill_warns_of_a_dependant_that_it_holds_back():

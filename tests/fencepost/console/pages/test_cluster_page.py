@@ -165,7 +165,7 @@ async def test_a_backup_is_old_after_two_days(age_ms, age, old) -> None:
         await site.sign_in()
         state_text = shown(await site.get("cluster"), "state")
     assert age in state_text
-    assert ("fencepost docs operate/backup" in state_text) is old
+    assert ("operate/backup" in state_text) is old
 
 
 async def test_freeze_and_unfreeze_each_ask_for_confirmation(voters: tuple[Voter, Voter]) -> None:

@@ -35,13 +35,13 @@ async def test_a_run_is_shown_attempt_by_attempt(scenario: incident.IncidentDriv
     found = await steps(scenario, "failed")
     assert [words for words, _ in found] == [
         "Due",
-        "Attempt 1, worker1 permit granted",
+        "Attempt 1, worker1",
         "Started as 17687",
         "Failed exit 3",
-        "Attempt 2, worker2 after a delay of 2 s, permit granted",
+        "Attempt 2, worker2 after a delay of 2 s",
         "Started as 17687",
         "Failed exit 3",
-        "Attempt 3, worker2 after a delay of 4 s, permit granted",
+        "Attempt 3, worker2 after a delay of 4 s",
         "Started as 17687",
         "Failed exit 75",
     ]

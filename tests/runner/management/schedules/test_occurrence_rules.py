@@ -320,7 +320,6 @@ async def test_the_console_offers_the_skipped_occurrences_after_an_attestation(s
         await web.sign_in()
         page = await (await web.post("act/attest", key=site.key(), **form)).text()
         assert "4 occurrences of demo/tick" in page
-        assert f"fencepost backfill demo/tick --from {at(2)} --to {at(5)} --include-skipped" in page
         query = page.split("act/backfill?")[1].split('"')[0].replace("&amp;", "&")
         assert "Run 4 missed occurrences" in await web.get(f"act/backfill?{query}")
         marked = dict(parse_qsl(query))
