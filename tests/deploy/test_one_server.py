@@ -30,6 +30,7 @@ pytestmark = [
 ]
 
 VOTER = "fencepost-runner@node1"
+WORKERS = "shop-worker shop-worker-2"
 UP = "fencepost-up@fencepost"
 """Runs the voter, and the worker that sends pages, on a host without the package."""
 ORDER_INTERVAL_S = 0.05
@@ -58,7 +59,7 @@ def check_setup(host, heading, units):
     follow(host, heading)
     assert "ops/alerts" in host.stdout_of("cat chat")
     host.run("fencepost backup verify /var/backups/fencepost/*.backup")
-    for unit in (*units, "shop-worker", "shop-backup.timer"):
+    for unit in (*units, *WORKERS.split(), "shop-backup.timer"):
         host.run(f"systemctl is-enabled {unit} && systemctl is-active {unit}")
     follow(host, "4. Deploy")
 
@@ -67,7 +68,7 @@ def check_helper(host):
     for order in ("1", "1", "2?id=receipt-2", "2?id=receipt-2", "3?rollback"):
         assert request(host, f"order/{order}") == "ok"
     assert take_mailed(host) == [1, 1, 2]
-    wait_until(host, "journalctl -u shop-worker | grep -F 'the old release mailed 2.'")
+    wait_until(host, "journalctl -u 'shop-worker*' | grep -F 'the old release mailed 2.'")
 
 
 def check_deployment(host):
@@ -90,21 +91,23 @@ def check_deployment(host):
         ordering = threads.submit(keep_ordering)
         await_more_orders()
         deployment = threads.submit(follow, host, "4. Deploy")
-        wait_until(host, "systemctl show -P SubState shop-worker | grep stop-sigterm")
+        wait_until(host, f"systemctl show -P SubState {WORKERS} | grep stop-sigterm")
         await_more_orders()
+        wait_until(host, f"grep -qsx {1000 + len(answers)} {EFFECTS}/mailed")
+        assert request(host, "state/held-10") == "Active"
         host.run(f"rm {EFFECTS}/hold-10")
         deployment.result()
         await_more_orders()
     ordering.result()
     assert set(answers.values()) == {"ok"}
     assert take_mailed(host) == [10, *answers]
-    wait_until(host, f"journalctl -u shop-worker | grep -F 'the newer release mailed {max(answers)}.'")
+    wait_until(host, f"journalctl -u 'shop-worker*' | grep -F 'the newer release mailed {max(answers)}.'")
     assert host.stdout_of(f"systemctl show -P MainPID {VOTER}") == voter_pid
 
 
 def check_jobs_wait_for_a_deployment(host):
     """Send no requests while the web server restarts, because uvicorn can drop a connection that it has just accepted."""
-    host.run("systemctl stop shop-worker")
+    host.run(f"systemctl stop {WORKERS}")
     for order in ("1", "1", "2?id=receipt-2", "2?id=receipt-2"):
         assert request(host, f"order/{order}") == "ok"
     follow(host, "4. Deploy")
@@ -126,13 +129,13 @@ def check_outage(host, voter):
 
 
 def check_kill(host):
-    """With all eight slots busy, further jobs are accepted but cannot have started."""
-    running, waiting = range(30, 38), range(40, 45)
+    """With all sixteen slots busy, further jobs are accepted but cannot have started."""
+    running, waiting = range(30, 46), range(70, 75)
     for number in running:
         start_held_order(host, number)
     for number in waiting:
         assert request(host, f"order/{number}") == "ok"
-    host.run(f"systemctl kill --signal KILL {VOTER} shop-worker fencepost-worker")
+    host.run(f"systemctl kill --signal KILL {VOTER} {WORKERS} fencepost-worker")
     assert take_mailed(host, "Succeeded Unknown") == [*running, *waiting]
     assert request(host, "state/held-30") == "Unknown"
     wait_until(host, "grep -i unknown chat")

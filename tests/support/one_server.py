@@ -148,7 +148,8 @@ def prepare_host(host, project, worker_program):
     """Create what the guide assumes and the files of its first two steps, with a framework's `project` files."""
     from_guide = {name: example(PAGE, name) for name in ("shop/tasks.py", "shop/jobs.py")}
     project = from_guide | {"shop/mail.py": MAIL} | project
-    units = {UNIT: worker_unit(worker_program), "shop-web.socket": WEB_SOCKET, "shop-web.service": WEB_SERVICE}
+    units = dict.fromkeys((UNIT, "shop-worker-2.service"), worker_unit(worker_program))
+    units |= {"shop-web.socket": WEB_SOCKET, "shop-web.service": WEB_SERVICE}
     units |= {name: example(PAGE, name) for name in ("shop-backup.service", "shop-backup.timer")}
     alerts = example(production.HOSTS, "alerts.toml")
     home = {"alerts.toml": alerts, "slack-url": "http://127.0.0.1:8001/hook\n", "chat.py": CHAT}
