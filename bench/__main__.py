@@ -46,6 +46,7 @@ from bench.scenarios import (
     restart,
     restore,
     retained,
+    round_trip,
     run_cost,
     schedule_burst,
     schedules,
@@ -100,7 +101,7 @@ SCALING_SCENARIOS = (
     "outstanding",
     "late",
 )
-SUBMISSION_SCENARIOS = ("submit-cost", "read-cost", "submit-many", "submit-to-result", "group-locks")
+SUBMISSION_SCENARIOS = ("submit-cost", "read-cost", "submit-many", "submit-to-result", "group-locks", "round-trip")
 OPTIONAL_SCENARIOS = (
     "submissions",
     *SUBMISSION_SCENARIOS,
@@ -349,6 +350,7 @@ def _measure_submissions(options: Namespace, folder: Path) -> None:
         "submit-many": lambda: submit_many.run(folder, rounds, compared[0], jobs, peers),
         "submit-to-result": lambda: submit_to_result.run(folder, rounds, systems, submissions),
         "group-locks": lambda: submit_to_result.run_groups(folder, rounds, systems, jobs),
+        "round-trip": lambda: round_trip.run(folder, rounds, compared[0], jobs, peers),
     }
     for name in SUBMISSION_SCENARIOS:
         if {name, "submissions"} & set(options.scenarios):

@@ -65,7 +65,7 @@ class ReplicatedPeers:
         for processes in DBOS_PROCESSES[:slots]:
             config = WorkerConfig(processes, slots // processes)
             for poll_ms in DBOS_POLLS_MS:
-                found[f"DBOS, {config}, polling every {poll_ms} ms"] = partial(self._running_dbos, config, poll_ms)
+                found[f"DBOS, {config}, polling every {poll_ms} ms"] = partial(self.running_dbos, config, poll_ms)
         return found
 
     @contextmanager
@@ -77,6 +77,7 @@ class ReplicatedPeers:
                 client=self._client("procrastinate"),
                 workers=self._procrastinate.processes,
                 worker_cpu_s=self._procrastinate.processes.total_cpu_s,
+                total_cpu_s=partial(self._cpu_s_with, self._procrastinate.processes),
                 delays=self._database.delays,
                 last_result_s=partial(self._last_result_s, PROCRASTINATE_RESULTS),
                 analyze=partial(self._database.query, "ANALYZE procrastinate_jobs"),
@@ -94,7 +95,8 @@ class ReplicatedPeers:
         self._database.query("ANALYZE procrastinate_jobs; TRUNCATE procrastinate_jobs CASCADE")
 
     @contextmanager
-    def _running_dbos(self, config: WorkerConfig, poll_ms: int) -> Iterator[JobQueue]:
+    def running_dbos(self, config: WorkerConfig, poll_ms: int) -> Iterator[JobQueue]:
+        """Start DBOS's workers, and drop its tables on exit."""
         url = f"postgresql://postgres@127.0.0.1:{self._database.port - DIRECT_OFFSET}/postgres?sslmode=disable"
         program = [self._python, "-m", "bench.peers.dbos_worker", url]
         workers = Processes(self._database.folder)
@@ -109,6 +111,7 @@ class ReplicatedPeers:
                 client=self._client("dbos"),
                 workers=workers,
                 worker_cpu_s=workers.total_cpu_s,
+                total_cpu_s=partial(self._cpu_s_with, workers),
                 delays=self._database.delays,
                 last_result_s=partial(self._last_result_s, DBOS_RESULTS),
                 analyze=partial(self._database.query, "ANALYZE dbos.workflow_status"),
@@ -116,6 +119,9 @@ class ReplicatedPeers:
         finally:
             workers.stop()
         self._database.query("DROP SCHEMA dbos CASCADE")
+
+    def _cpu_s_with(self, workers: Processes) -> float:
+        return workers.total_cpu_s() + sum(map(self._database.processes.cpu_s, ("postgres", "standby")))
 
     def _client(self, name: str) -> clients.Program:
         return clients.Program(self._python, f"bench.peers.{name}_client", self._database.conninfo)

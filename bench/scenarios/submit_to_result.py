@@ -64,7 +64,7 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
     groups = submissions[0].groups
     folders = (folder / f"{'group-locks' if groups else 'submit-to-result'}{n}" for n in count())
     queues: dict[str, StartQueue] = {
-        f"Fencepost, {build.title}": partial(_running, folders, build, systems.slots, has_groups=bool(groups))
+        f"Fencepost, {build.title}": partial(running_fencepost, folders, build, systems.slots, has_groups=bool(groups))
         for build in systems.builds
     }
     names = [name for name in replicated.NAMES if name in systems.peers]
@@ -90,17 +90,25 @@ def run(folder: Path, rounds: int, systems: Systems, submissions: Sequence[Submi
 
 
 @contextmanager
-def _running(folders: Iterator[Path], build: Build, slots: int, *, has_groups: bool) -> Iterator[JobQueue]:
+def running_fencepost(
+    folders: Iterator[Path],
+    build: Build,
+    slots: int,
+    worker: Sequence[str] = noop_tasks.WORKER,
+    *,
+    has_groups: bool = False,
+) -> Iterator[JobQueue]:
     """Start a new TLS cluster and one worker. Only `slots` differs from the defaults."""
     with runners.running(next(folders), runners.Setup(build, tls=True, delayed=True)) as voters:
         assert voters.delays is not None
-        product = Product(voters, slots, noop_tasks.WORKER, limit_pool=False)
+        product = Product(voters, slots, worker, limit_pool=False)
         if has_groups:
             voters.post("/v1/apply", {"pools": [{"name": "default", "per_group": {"limit": 1}}]})
         yield JobQueue(
             client=voters.default_client(),
             workers=voters.processes,
             worker_cpu_s=partial(voters.processes.cpu_s, "worker"),
+            total_cpu_s=lambda: sum(map(voters.processes.cpu_s, ("worker", *voters.ports))),
             delays=voters.delays,
             last_result_s=product.last_result_s,
             own_figures=lambda: {

@@ -28,6 +28,7 @@ class JobQueue(NamedTuple):
     """A system without jobs, whose workers are running.
 
     Attributes:
+        total_cpu_s: of the workers and the servers, without the proxy that adds the network's delay.
         last_result_s: given a number of jobs, returns the stored Unix time of the last result, or None until that
             many have succeeded.
         analyze: updates the query planner's statistics, which were gathered on empty tables.
@@ -37,6 +38,7 @@ class JobQueue(NamedTuple):
     client: clients.Program
     workers: Processes
     worker_cpu_s: Callable[[], float]
+    total_cpu_s: Callable[[], float]
     delays: Delays
     last_result_s: Callable[[int], float | None]
     analyze: Callable[[], object] = lambda: None
