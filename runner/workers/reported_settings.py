@@ -83,7 +83,8 @@ class ReportedSettings:
         def pool_of(task: str | None, pool: str, namespace: str) -> TaskPool | None:
             scopes = self._reports.get((_POOL, task or "")) if pool == DEFAULT_POOL else None
             for (names, namespaces), at_s in reversed(scopes.items()) if scopes else ():
-                (name,) = names or ()
+                assert names is not None, "a pool is stored as a set of one"
+                (name,) = names
                 is_defined = name in self.defined_pools
                 is_held = served_s - at_s < (RETENTION_S if is_defined else CURRENT_S)
                 if is_held and (namespaces is None or namespace in namespaces):

@@ -77,6 +77,17 @@ def test_all_work_that_calls_it_by_name_obeys_the_limit(client, deploy, monkeypa
     assert (len(calls), {each.pool for each in client.jobs()}) == (7, {"mail"})
 
 
+def test_grouped_jobs_that_moved_obey_the_rate_of_their_group(client, deploy):
+    client.apply({"pools": [{"name": "mail", "limit": 9, "per_group": {"rate": "1/m"}}]})
+    for n in range(4):
+        client.submit("mail", namespace="shop", id=str(n), group=f"org-{n % 2}")
+    calls = deploy(pool="mail")
+    client.advance(30)
+    assert len(calls) == 2
+    client.advance(60)
+    assert len(calls) == 4
+
+
 def test_work_waits_for_a_pool_that_does_not_exist(client, deploy):
     job = client.submit("mail", **JOB)
     calls = deploy(pool="mail")
