@@ -22,7 +22,7 @@ def test_the_how_to_postpones_a_job_and_reruns_only_temporary_failures(monkeypat
 
     client = fencepost.testing.Client()
     for job_id, delay in [("Declined", 1), ("Offline", 2), ("customer-7/order-42", 60)]:
-        client.submit(fencepost.call(charge), namespace="shop", id=job_id, delay=delay)
+        client.submit(fencepost.call(charge), namespace="shop", id=job_id, delay=delay, retry={"attempts": 1})
     client.advance(2)
     example = re.search(r"(?s)## Postpone, list and rerun jobs\n\n```python\n(.*?)```", HOW_TO)[1]
     exec(example, {"client": client, "timedelta": timedelta})
