@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.config.files import load_node
 from fencepost.errors import Failure
 from fencepost.process.dev.one_machine import _prepare_folder
 
@@ -26,3 +27,9 @@ def test_a_shared_folder_of_another_owner_is_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(Path, "chmod", refuse)
     with pytest.raises(Failure, match="make this user its owner"):
         _prepare_folder(None, folder)
+
+
+@pytest.mark.parametrize(("is_dev", "pools"), [(True, None), (False, {"default"})])
+def test_only_the_worker_of_dev_may_serve_every_pool(tmp_path, is_dev, pools):
+    node = load_node(_prepare_folder(None, tmp_path / "data", is_dev=is_dev) / "node1.toml")
+    assert [each.pools for each, _ in node.principals if each.role == "worker"] == [pools]
