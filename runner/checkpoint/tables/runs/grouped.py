@@ -20,12 +20,9 @@ BEFORE_ALL: Final[GroupKey] = ("", "", "")
 WAITING: Final = f"runs INDEXED BY runs_by_group WHERE {IN_GROUP_QUEUE}"
 """SQL after `FROM`: the Pending runs of all groups."""
 OF_GROUP: Final = "runs.pool = :pool AND runs.namespace = :namespace AND runs.group_name = :name"
-LIMITED_RUN: Final = (
-    "FROM runs AS own CROSS JOIN pools ON pools.name = own.pool WHERE own.run_id = attempts.run_id"
-    " AND own.group_name IS NOT NULL AND json_extract(throttle, '$.group_limit') IS NOT NULL"
-)
-"""SQL for a subquery: an attempt's run, if `per_group.limit` applies to it."""
-KEEPS_A_SLOT: Final = f"(released = 0 OR EXISTS (SELECT 1 {LIMITED_RUN}))"
+KEEPS_A_SLOT: Final = """(released = 0 OR EXISTS (
+    SELECT 1 FROM runs AS own CROSS JOIN pools ON pools.name = own.pool WHERE own.run_id = attempts.run_id
+    AND own.group_name IS NOT NULL AND json_extract(throttle, '$.group_limit') IS NOT NULL))"""
 """SQL: an unfinished attempt occupies a slot. A release frees those of its schedule and pool, but not of its group."""
 _HOLDERS: Final = f"runs INDEXED BY runs_holding_group WHERE {HOLDS_GROUP_SLOT} AND {OF_GROUP}"
 _OLDEST_FIRST: Final = "ORDER BY not_before_ms, created_revision, run_id"

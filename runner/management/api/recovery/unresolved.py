@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.checkpoint.tables.recovery.attestable import IN_SLICE, RUN_NAMESPACE
 from fencepost.runner.checkpoint.tables.recovery.restored import PREDATES_RESTORE
-from fencepost.runner.checkpoint.tables.runs.grouped import GroupKey
+from fencepost.runner.checkpoint.tables.runs.grouped import KEEPS_A_SLOT, GroupKey
 from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.schema import (
     IS_JOB,
@@ -49,12 +49,13 @@ _BLOCKED: Final = (
 )
 """SQL: the schedule whose later runs wait for an attempt; NULL if there is none."""
 _HOLDING: Final = (
-    f"SELECT {RUN_NAMESPACE}, authority, COUNT(*), SUM(exempt IS NULL) {IN_SLICE} AND released = 0 GROUP BY 1, 2"
+    f"SELECT {RUN_NAMESPACE}, authority, COUNT(*), SUM(exempt IS NULL AND released = 0)"
+    f" {IN_SLICE} AND {KEEPS_A_SLOT} GROUP BY 1, 2"
 )
 _BY_HOST: Final = (
     f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}),"
     f" group_concat({_BLOCKED}), group_concat(DISTINCT worker_pod), SUM({PREDATES_RESTORE}), MAX(claimed_ms), run_id, {_WORK}"
-    f" {IN_SLICE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
+    f" {IN_SLICE} AND {KEEPS_A_SLOT} AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
     "SELECT namespace, (SELECT needs FROM runs WHERE runs.run_id = attempts.run_id), COUNT(*), MIN(run_id),"
@@ -62,7 +63,7 @@ _PAST_TIMEOUT: Final = (
 )
 _IN_GROUPS: Final = (
     f"SELECT host, worker, pool, runs.namespace, group_name, {_WORK}"
-    f" FROM (SELECT run_id, host, worker {IN_SLICE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT}) AS attempts"
+    f" FROM (SELECT run_id, host, worker {IN_SLICE} AND {KEEPS_A_SLOT} AND NOT {_IS_PAST_TIMEOUT}) AS attempts"
     " CROSS JOIN runs USING (run_id) WHERE group_name IS NOT NULL"
 )
 # An outstanding run that is Unknown again is reported as outstanding.
@@ -164,8 +165,8 @@ class UnresolvedSearch:
     """Reads the attempts a slice at a time. Each counts in all figures or in none, so that they agree with each other.
 
     Attributes:
-        count: the principal's attempts that are not released.
-        slots_by_pool: the slots that such attempts of any namespace hold.
+        count: the principal's attempts that keep a slot.
+        slots_by_pool: the slots of pools that such attempts of any namespace hold.
     """
 
     def __init__(self, principal: Principal) -> None:

@@ -63,3 +63,17 @@ async def test_on_unknown_decides_whether_a_lost_job_holds_its_slot(given, shown
     assert (job["state"], job["on_unknown"]) == ("Unknown", shown)
     assert decoded(await owner.ask("GET", "/v1/status"))["unresolved"] == held
     assert bool(await pool_problems(owner)) == bool(held)
+
+
+@pytest.mark.parametrize("on_unknown", ["hold", "release"])
+async def test_unknown_runs_that_fill_their_group_await_attestation_even_if_they_are_released(on_unknown):
+    owner = await launch_jobs(2, on_unknown=on_unknown, group="org 7")
+    for limit, blocked in ((3, set()), (2, {"1 group."})):
+        await change(owner, "/v1/apply", {"pools": [{"name": "default", "per_group": {"limit": limit}}]}, 50 + limit)
+        status = msgspec.json.decode((await owner.ask("GET", "/v1/status")).body, type=StatusForm)
+        assert status.unresolved == 2
+        assert {each.cause.partition(" This blocks ")[2] for each in find_conditions(status)} - {""} == blocked
+    listed = decoded(await owner.ask("GET", "/v1/unknown"))
+    assert [each["released"] for each in listed] == [False, False]
+    shown = decoded(await owner.ask("GET", f"/v1/runs/{listed[0]['run_id']}"))
+    assert "keeps a slot of group 'org 7' in pool default" in shown["unknown_because"]
