@@ -34,6 +34,7 @@ class Oracle:
         self._launches = []
         self._repeats, self._gaps = Counter(), set()  # the periods that `--immediately` printed
         self._stretches = set()  # of time that a `start` left out, or that a restore lost
+        self._inherited_at = now()
         self._repaired_until = now()  # no cutover precedes the end of a period that 0.12.0 repaired
 
     def launches(self):
@@ -54,6 +55,7 @@ class Oracle:
     def inherited(self, files, launches, pages):
         """Record what happened under 0.12.0. The periods that it left out may still page."""
         self.files += files
+        self._inherited_at = self._now()
         latest = max([self._now(), *(last for _, last in pages)])
         self._repaired_until = latest + timedelta(days=PERIOD_DAYS[files[0].unit] + 2)
         for name, local in launches:
@@ -143,6 +145,8 @@ class Oracle:
         times = sorted(each.local for each in self._launches if each.name.startswith(PAYMENT))
         for at, following in pairwise([*times, max(until, times[-1] + WEEK)]):
             weeks = set(periods_between("week", at.date(), following.date()))
+            if at < self._inherited_at and len(weeks) == 2:
+                continue  # 0.12.0 counted an interval's runs by calendar week
             if following - at < WEEK / 2 and not any(self._repeats[each] for each in weeks):
                 self._report(f"a week was paid twice, for {at} and {following}")
             if following - at > 1.5 * WEEK and not weeks & explained:
