@@ -1,18 +1,21 @@
 """`fencepost decisions`."""
 
 from argparse import Namespace
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.cli.arguments import schedule_or_job_name
-from fencepost.cli.output import Page, Part, Verbatim
+from fencepost.cli.output import Bad, ByDestination, Page, Part, Verbatim
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.text import outstanding_text
 from fencepost.client import api
-from fencepost.client.formatting import printable
+from fencepost.client.formatting import plural, printable
+from fencepost.client.grouping import group_by
 from fencepost.errors import Exit
 from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.wording import abbreviate
 
 _CAUSES: Final = {
     "contradicted": "A worker has contradicted its resolution.",
@@ -24,7 +27,9 @@ _CAUSES: Final = {
 
 
 def register(commands: Commands) -> None:
-    description = "List the work that awaits a decision. Each run or range of skips has its errors and commands."
+    description = (
+        "List the work that awaits a decision. A terminal gets one entry for each group, and a pipe every item."
+    )
     decisions = add_read(commands, "decisions", description, _list_decisions)
     decisions.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
     description = "show only this schedule, and the dependants that no longer wait for it"
@@ -40,8 +45,32 @@ def _list_decisions(arguments: Namespace, shell: Shell) -> Exit:
 def _listing(items: Sequence[DecisionForm]) -> Page:
     if not items:
         return ["No matching work awaits a decision."]
-    lines = [part for item in items for part in _describe(item)]
-    return [*lines, "To answer for many of these at once, run `fencepost recover`."]
+    groups = group_by(items, lambda item: (item.group or item.key, item.cause))
+    entries = ByDestination(
+        terminal=[part for group in groups for part in _describe_group(group)],
+        pipe=[part for item in items for part in _describe(item)],
+    )
+    return [entries, "To answer for many of these at once, run `fencepost recover`."]
+
+
+def _describe_group(group: Sequence[DecisionForm]) -> Iterator[Part]:
+    """Yield what items that one answer may cover have in common. Their commands differ, so none is printed."""
+    first = group[0]
+    if len(group) == 1 or first.advice is None:
+        yield from _describe(first)
+        return
+    noun = "job" if first.job_id else "run" if first.run_id else "occurrence"
+    names = abbreviate(list(dict.fromkeys(item.name for item in group)))
+    work = f"{first.namespace}/{first.task or first.endpoint}" if first.job_id else names
+    reason = f" ({first.advice.reason})" if first.advice.reason else ""
+    count = plural(sum(item.count for item in group), noun)
+    yield Bad(f"{count} of {work}, due {first.at} to {group[-1].until}: {first.state}{reason}.")
+    yield f"For each: {first.advice.verdict_text}"
+    rows = Counter(row for item in group if item.advice for row in item.advice.assessment.rows)
+    yield from (f"- {row}" for row, times in rows.items() if times >= len(group))
+    if any(times < len(group) for times in rows.values()):
+        yield "- Some have further evidence, which `fencepost recover` shows."
+    yield from (Verbatim(f"  | {printable(error)}") for error in first.errors)
 
 
 def _describe(item: DecisionForm) -> Iterator[Part]:

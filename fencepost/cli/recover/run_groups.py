@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import batched
 from typing import Final, NamedTuple
 
 from fencepost.client.grouping import group_by
@@ -10,7 +9,6 @@ from fencepost.models.outstanding.decisions import DecisionForm
 
 MIN_GROUP: Final = 4
 """The runs of fewer schedules are not merged."""
-MAX_GROUP: Final = 10_000
 
 
 class Work(NamedTuple):
@@ -51,8 +49,7 @@ def _schedule_of(run: DecisionForm) -> Work:
 def split_into_questions(runs: Sequence[DecisionForm]) -> list[Sequence[DecisionForm]]:
     """Return the runs of each question about one task or schedule, with the commonest failure first."""
     runs = sorted(runs, key=lambda run: (natural_key(run.name), natural_key(run.at)))
-    groups = sorted(group_by(runs, lambda run: run.group), key=len, reverse=True)
-    return [batch for group in groups for batch in batched(group, MAX_GROUP, strict=False)]
+    return sorted(group_by(runs, lambda run: run.group), key=len, reverse=True)
 
 
 def natural_key(name: str) -> list[str | int]:

@@ -1,6 +1,8 @@
 """Reads the cluster's list of what awaits a decision."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from fencepost.cli.recover.session import PROGRESS_ROWS, Session
@@ -13,6 +15,9 @@ from fencepost.models.runs import ShowForm, UnknownForm
 
 ITEMS_PER_REQUEST: Final = 10
 """About how many items of the list cost as much as one run's details."""
+FIRST_PORTION: Final = 1_000
+MAX_PORTION: Final = 10_000
+PORTION_PAGE: Final = 500
 
 
 def list_decisions(session: Session, *states: str, brief: bool = False, progress: str = "") -> list[DecisionForm]:
@@ -30,6 +35,22 @@ def list_decisions(session: Session, *states: str, brief: bool = False, progress
         items = session.report_progress(items, progress)
     # An item that changes between two pages may appear on both.
     return list({item.key: item for item in items}.values())
+
+
+def list_in_portions(session: Session, *states: str) -> Iterator[list[DecisionForm]]:
+    """Yield the same items a portion at a time, each read only when the previous one has been asked about.
+
+    The first is small, so that the first question comes at once however many runs have failed.
+    """
+    scope, size = session.scope, FIRST_PORTION
+    call = api.decisions(namespace=scope.namespace, schedule=scope.schedule, state=",".join(states), limit=PORTION_PAGE)
+    pages = replace(session.client, prefetch=False).read_pages(call)
+    items = session.report_progress((item for page in pages for item in page.value), "runs listed")
+    while portion := list(islice(items, size)):
+        if len(portion) == size:
+            session.dialog.show(f"The next questions cover {size:,} runs. Any others follow after them.")
+        yield list({item.key: item for item in portion}.values())
+        size = MAX_PORTION
 
 
 def list_unconfirmed(session: Session) -> list[UnknownForm]:

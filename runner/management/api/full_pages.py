@@ -6,6 +6,8 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final
 
+import msgspec
+
 from fencepost.runner.checkpoint.tables.runs.selection import Selection
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.request_kinds import Page
@@ -14,6 +16,12 @@ MAX_SEARCHES: Final = 10
 """Searches per request, so that the response comes within any client's timeout."""
 ROWS_PER_STEP: Final = 50
 """Most rows take microseconds, but any may be outstanding, and its advice takes about a millisecond."""
+MAX_PAGE_BYTES: Final = 4 << 20
+"""A page of jobs or decisions ends with the step that reaches this size."""
+
+
+def encoded_size(forms: Sequence[object]) -> int:
+    return len(msgspec.json.encode(forms))
 
 
 @dataclass(frozen=True)
@@ -42,3 +50,17 @@ class PageSearch[R, C]:
             db = yield
         page = Page(chain(*parts), None if cursor is None else str(cursor))
         return page if self.selection.outstanding else replace(page, rows_per_step=ROWS_PER_STEP)
+
+    def read_in_steps(self, db: sqlite3.Connection, cursor: C | None, limit: int) -> Sliced[Page]:
+        """Like `read`, but describe each row in the step that finds it, and end the page at `MAX_PAGE_BYTES`."""
+        forms, size, short_searches = list[object](), 0, 0
+        while True:
+            wanted = min(ROWS_PER_STEP, limit - len(forms))
+            rows, cursor = self.find(db, self.selection, cursor, wanted)
+            found = list(self.to_forms(db, rows))
+            forms += found
+            size += encoded_size(found)
+            short_searches += len(rows) < wanted
+            if cursor is None or len(forms) >= limit or size >= MAX_PAGE_BYTES or short_searches == MAX_SEARCHES:
+                return Page(forms, None if cursor is None else str(cursor), rows_per_step=len(forms) + 1)
+            db = yield

@@ -25,6 +25,7 @@ MAX_UNDECIDED: Final = 100
 _RISKS: Final = (
     "This work may have run or been cancelled since, and a provider may have forgotten its idempotency keys.",
     "If a run submitted jobs after the backup, its rerun repeats them, even under the same IDs and with idempotent=False.",
+    "If a task now declares idempotent=False on every worker, its reruns are withdrawn before they start.",
     "Resolve the runs that were cancelled, and check that a repeat of the others is still wanted and harmless.",
 )
 

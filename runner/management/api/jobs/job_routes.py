@@ -194,8 +194,8 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
         is_running, version = context.owner.is_still_running, context.commit(db).version
         forms = partial(_job_forms, principal=request.principal, is_running=is_running, version=version)
         if is_newest_first:
-            return PageSearch(selection, page_of_newest_jobs, forms).read(db, due, query.limit)
-        return PageSearch(selection, page_of_jobs, forms).read(db, name, query.limit)
+            return PageSearch(selection, page_of_newest_jobs, forms).read_in_steps(db, due, query.limit)
+        return PageSearch(selection, page_of_jobs, forms).read_in_steps(db, name, query.limit)
 
     return Read(read)
 

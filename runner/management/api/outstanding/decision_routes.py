@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.rerun.repeat_evidence import down_chain
+from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.outstanding.decision_forms import Describer
@@ -76,16 +77,18 @@ class _Search:
 
     def fill_page(self, after: RunCursor, limit: int) -> Sliced[Page]:
         forms: list[DecisionForm] = []
-        judged = 0
+        judged = page_bytes = 0
         for _ in range(MAX_SLICES):
             db = yield
             candidates, reached = unsuccessful.next_candidates(db, self.scope, after)
             while candidates:
                 size = min(JOBS_PER_STEP, limit - len(forms))
                 batch, candidates = candidates[:size], candidates[size:]
-                forms += yield from self._list_items(batch)
+                found = yield from self._list_items(batch)
+                forms += found
+                page_bytes += full_pages.encoded_size(found)
                 judged += len(batch)
-                if len(forms) >= limit or judged >= MAX_JUDGED:
+                if len(forms) >= limit or judged >= MAX_JUDGED or page_bytes >= full_pages.MAX_PAGE_BYTES:
                     return _page(forms, batch[-1])
             if reached is None:
                 return _page(forms, None)

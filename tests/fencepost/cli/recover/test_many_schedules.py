@@ -203,6 +203,19 @@ def test_an_outage_takes_no_request_for_each_job_and_its_progress_counts_each_on
     assert (person.code, len(requests) < 30) == (0, True)
 
 
+def test_the_first_question_reads_one_portion_and_each_answer_covers_what_it_counted(monkeypatch):
+    monkeypatch.setattr(undecided, "FIRST_PORTION", 4)
+    monkeypatch.setattr(undecided, "PORTION_PAGE", 2)
+    site, _ = failed_jobs(11)
+    requests, pages = [], []
+
+    def count_pages():
+        pages.append(sum("Failed" in each.target for each in requests))
+
+    person = Person(site.voter, count_pages, *DONE, "4", "r", "checked", "7", intercept=recorder(requests))
+    assert (pages, person.code, len(site.work())) == ([2], 0, 7)
+
+
 def test_a_question_reads_no_status():
     def count_statuses(errors):
         site, _ = outage(errors, lambda n: f"{'Bank' * n}Error: declined")

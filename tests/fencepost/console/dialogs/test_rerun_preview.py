@@ -400,3 +400,11 @@ async def test_the_overview_leads_to_a_confirmed_rerun_in_a_browser(width, dark)
         await window.wait_for_selector("#list")
         assert await window.locator("dialog[open], [hx-trigger=load]").count() == 0
     assert mail.deliver() == dict.fromkeys(TEMPORARY, 1)
+
+
+async def test_decisions_has_one_entry_for_a_group_on_a_terminal_and_every_item_in_a_pipe():
+    work = await site_with(schedule())
+    run_ids = [work.fail(work.due(minute)) for minute in (1, 2, 3)]
+    shown, piped = await on_terminal(work, "decisions"), (await work.cli("decisions")).out
+    assert ("3 runs of demo/payout" in shown, shown.count("may have run"), "--as-of" in shown) == (True, 1, False)
+    assert re.findall(r"fencepost rerun (\S+)", piped) == run_ids

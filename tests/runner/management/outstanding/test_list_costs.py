@@ -1,7 +1,12 @@
 """An item of a list of outstanding work costs the same, however much other work is outstanding."""
 
+import pytest
+
 from fencepost.runner.checkpoint.tables import queries
-from tests.support.required import schedule, site_with
+from fencepost.runner.management.api import full_pages
+from fencepost.runner.management.api.outstanding import decision_routes
+from tests.support.management import decoded
+from tests.support.required import JOB, schedule, site_with
 from tests.support.step_meter import metering
 
 
@@ -48,3 +53,34 @@ async def test_the_advice_for_an_upstream_does_not_walk_up_the_chain_for_each_de
         return (await steps_of_failed_upstream(depth, 30) - await steps_of_failed_upstream(depth, 10)) / 20
 
     assert await steps_per_dependant(12) < 1.2 * await steps_per_dependant(1)
+
+
+async def site_with_failed_jobs(count):
+    site = await site_with()
+    for n in range(count):
+        site.fail((await site.post("/v1/jobs", JOB | {"id": f"j{n}", "retry": {"attempts": 1}}))["run_id"])
+    return site
+
+
+@pytest.mark.parametrize(
+    ("path", "query"), [("/v1/decisions", {}), ("/v1/jobs", {}), ("/v1/jobs", {"order": "newest"})]
+)
+async def test_a_page_ends_at_its_size_and_the_next_ones_have_the_rest(path, query, monkeypatch):
+    monkeypatch.setattr(full_pages, "MAX_PAGE_BYTES", 1)
+    monkeypatch.setattr(full_pages, "ROWS_PER_STEP", 2)
+    monkeypatch.setattr(decision_routes, "JOBS_PER_STEP", 2)
+    site, pages, cursor = await site_with_failed_jobs(5), [], {}
+    while cursor is not None:
+        reply = await site.voter.ask("GET", path, **query, **cursor)
+        pages.append([each["run_id"] for each in decoded(reply)])
+        after = dict(reply.headers).get("Fencepost-Next")
+        cursor = after and {"after": after}
+    assert (max(map(len, pages)), sorted(each for page in pages for each in page)) == (2, sorted(site.run_ids()))
+
+
+async def test_no_step_of_a_page_of_jobs_grows_with_the_page(monkeypatch):
+    monkeypatch.setattr(full_pages, "ROWS_PER_STEP", 3)
+    site = await site_with_failed_jobs(18)
+    with metering(site) as meter:
+        assert len(await site.get("/v1/jobs")) == 18
+    assert max(each.sql_steps for each in meter.steps) < meter.total.sql_steps / 3
