@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message, show_run
-from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, exception_of
+from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
 from fencepost.models.status.cluster import StatusForm, TroubledForm
 from fencepost.models.status.conditions import ConditionKey, FailingTaskForm, RetryingForm, UnsuccessfulJobsForm
 from fencepost.models.status.latest_run import LatestRunForm
@@ -105,7 +105,7 @@ def _of_jobs(jobs: list[UnsuccessfulJobsForm], mass: FailingTaskForm | None, sta
         explained_by=causes + _failing_worker(latest.worker, namespace, task, status),
         detail=f"Last success: {latest.last_success or 'none recorded'}.",
         run_id=latest.run_id,
-        error=status.errors.get(latest.run_id),
+        error=error_of(latest, status),
         exception=exception_of(latest),
         began=relapse,
         since=relapse or min(filter(None, (each.since for each in jobs)), key=datetime.fromisoformat, default=None),
@@ -156,7 +156,7 @@ def of_schedule(schedule: TroubledForm, status: StatusForm) -> Finding:
         explained_by=[ConditionKey("notification", namespace, name), *causes],
         detail=f"{describe_doubt(schedule)} Last success: {schedule.last_success or 'none recorded'}.".lstrip(),
         run_id=schedule.run_id,
-        error=status.errors.get(schedule.run_id or ""),
+        error=error_of(schedule, status),
         exception=exception_of(schedule),
         schedule_id=schedule.schedule_id,
         may_heal=schedule.may_heal,

@@ -12,6 +12,8 @@ from fencepost.conditions.pages import PageContents
 from fencepost.models.status.conditions import ConditionKey
 
 _ABOUT_RUNS: Final = frozenset({unconfirmed.NAME, outstanding.NAME, late.NAME, failing.NAME, "past_timeout"})
+_STOP_ALL_WORK: Final = frozenset({"no_workers", "frozen"})
+"""These are only warnings, because a deployment causes them too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +115,9 @@ def _urgency(incident: Incident) -> tuple[int, float]:
     """Order critical lasting states first, then events from the newest, so that an old failure hides no outage."""
     if incident.at is not None:
         return 1, -datetime.fromisoformat(incident.at).timestamp()
-    return (0 if incident.is_critical else 3 if incident.is_information else 2), 0.0
+    if incident.is_critical or incident.name in _STOP_ALL_WORK:
+        return 0, 0.0
+    return (3 if incident.is_information else 2), 0.0
 
 
 def _root_cause(condition: Condition, by_key: Mapping[ConditionKey, Condition]) -> Condition:

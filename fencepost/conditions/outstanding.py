@@ -5,7 +5,7 @@ from typing import Final
 
 from fencepost.conditions import health, restored
 from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding, Link, Message
-from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, exception_of
+from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import OutstandingGroupForm
 from fencepost.models.status.cluster import StatusForm
@@ -53,7 +53,7 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
 
 def of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Finding:
     latest = group.latest
-    run = group.run or LatestRunForm(state=latest.state, reason=latest.reason)
+    run = group.run or LatestRunForm(run_id=latest.run_id, state=latest.state, reason=latest.reason)
     is_running = group.stage == "rerunning" or group.upstream_problem == "running"
     number = count_work(group.count, "job" if group.schedule_id is None else "run", job_id=latest.job_id)
     cause = _WITHOUT_REQUIREMENT.get(latest.reason, "Required work is outstanding: {}.")
@@ -67,7 +67,7 @@ def of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Finding
         explained_by=_causes(group, status),
         detail=describe_doubt(run),
         run_id=latest.run_id,
-        error=None if is_running else status.errors.get(latest.run_id or ""),
+        error=None if is_running else error_of(run, status),
         exception=exception_of(run),
         schedule_id=group.schedule_id,
         upstream=group.upstream,
@@ -121,7 +121,7 @@ def _of_interrupted(jobs: UnsuccessfulJobsForm, status: StatusForm) -> Finding:
         count=jobs.count,
         detail=describe_doubt(jobs),
         run_id=jobs.run_id,
-        error=status.errors.get(jobs.run_id),
+        error=error_of(jobs, status),
         may_heal=jobs.is_under_review,
         began=jobs.ended_at,
         at=jobs.ended_at,

@@ -3,6 +3,7 @@
 import re
 from typing import Final
 
+from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.interruptions import describe_interruption
 from fencepost.models.status.latest_run import LatestRunForm
 
@@ -47,6 +48,11 @@ def describe_doubt(run: LatestRunForm) -> str:
 def exception_of(run: LatestRunForm) -> str | None:
     """Return the class that a run raised, unless that was only its response to a timeout."""
     return None if run.reason == "timeout" else run.exception
+
+
+def error_of(run: LatestRunForm, status: StatusForm) -> str | None:
+    """Return a run's error. After a shutdown, it would show only where the run was stopped."""
+    return None if run.stop_cause == "shutdown" else status.errors.get(run.run_id or "")
 
 
 def _reason_suffix(run: LatestRunForm) -> str:

@@ -8,7 +8,7 @@ from msgspec import UNSET
 from fencepost.cli.output import Bad, ByDestination, Dated, Good, Page, Part, ShellCommand, Table, Warn
 from fencepost.client.formatting import cell, format_slots, format_worker_scope
 from fencepost.conditions import failing, find_conditions, health
-from fencepost.conditions.definition import RUN_RECOVER, join
+from fencepost.conditions.definition import RUN_RECOVER, Condition, join
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.pages import PageContents
 from fencepost.manual import cite
@@ -32,22 +32,27 @@ def status(view: StatusForm, recovery_config: str | None = None, *, has_decision
     )
     footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
     short_footer = [f"Last backup: {view.backup or 'none'}. Cluster version: {view.cluster_version}."]
+    is_brief = _has_problem(view)
     voters: list[Part] = [_voters_table(view), ""]
-    is_routine = _is_recovering(view) and health.quorum(view).available == len(view.voters)
+    is_routine = is_brief and health.quorum(view).available == len(view.voters)
     return [
         *headline(view, has_decisions=has_decisions),
         *_attestation_section(view, recovery_config),
         "",
         ByDestination(terminal=[] if is_routine else voters, pipe=voters),
-        *_workers_section(view),
+        *_workers_section(view, is_brief=is_brief),
         "",
-        ByDestination(terminal=short_footer if _is_recovering(view) else footer, pipe=footer),
+        ByDestination(terminal=short_footer if is_brief else footer, pipe=footer),
     ]
 
 
-def _is_recovering(view: StatusForm) -> bool:
-    """Return whether the reader has work to recover in a running cluster. A terminal then leaves out routine details."""
-    return view.owner is not None and bool(view.unresolved or view.outstanding)
+def _has_problem(view: StatusForm) -> bool:
+    """Return whether the reader has a problem in a running cluster. A terminal then leaves out routine details."""
+    return view.owner is not None and any(map(_is_problem, find_conditions(view)))
+
+
+def _is_problem(condition: Condition) -> bool:
+    return condition.severity != "info" or condition.name == failing.NAME
 
 
 def headline(view: StatusForm, *, has_decisions: bool = False) -> list[Part]:
@@ -71,7 +76,7 @@ def headline(view: StatusForm, *, has_decisions: bool = False) -> list[Part]:
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
     if has_decisions and not any(each.awaits_decision for each in incidents):
         return [summary, listed, Warn(f"Some work was skipped or stopped, and awaits a decision. {RUN_RECOVER}")]
-    if all(each.is_information and each.name != failing.NAME for each in incidents):
+    if not _has_problem(view):
         return [summary, Good("No action needed."), listed]
     return [summary, listed]
 
@@ -126,7 +131,7 @@ def _voting_cell(voter: VoterForm) -> str | None:
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
 
 
-def _workers_section(view: StatusForm) -> Iterator[Part]:
+def _workers_section(view: StatusForm, *, is_brief: bool) -> Iterator[Part]:
     """Yield the workers table, their scopes and a line about workers that the owner has not seen.
 
     Instances of one credential beyond `MAX_INSTANCES` are only counted. Without worker data, it yields one note.
@@ -146,7 +151,7 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
     hidden = ("INCARNATION",) if any(each.drained for each in view.workers) else ("INCARNATION", "DRAINED SINCE")
     yield Table(headings, rows, empty="No workers.", hidden=hidden)
     scopes = list(_worker_scopes(view))
-    yield ByDestination(terminal=() if _is_recovering(view) else scopes, pipe=scopes)
+    yield ByDestination(terminal=() if is_brief else scopes, pipe=scopes)
     if unseen := health.unseen_workers(view):
         fix = f"Start it or, if it is retired, see {cite('docs/operate/hosts.md#remove-a-worker')}"
         yield f"{abbreviate(unseen)}: stopped, or not seen since {view.owner} took over. {fix}."

@@ -5,6 +5,7 @@ from fencepost.cli.text.status_text import headline
 from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions import voters as voter_conditions
+from fencepost.conditions.incidents import group_incidents
 from fencepost.models.status.cluster import SERVE_POOL_HINT, StatusForm
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.notification_text import event_text
@@ -205,3 +206,9 @@ def test_a_pool_whose_worker_was_only_stopped_gets_no_advice_on_pools(absent, ad
     group = STRANDED | {"cause": "pool", "subject": "gpu", "says": SERVE_POOL_HINT, "absent_workers": absent}
     view = status(workers=[{"pools": ["default"]}], waiting_pools=["gpu"], stranded=[group], unheard=absent)
     assert any("worker pools" in message for _, message in problems(view)) is advises_pools
+
+
+def test_a_failure_does_not_hide_that_no_worker_is_connected():
+    jobs = {"namespace": "shop", "task": "mail", "outcome": "interrupted", "ended_at": "2026-01-01T00:00:00Z"}
+    incidents = group_incidents(find_conditions(status(workers=[], unsuccessful_jobs=[jobs])), 3)
+    assert [each.name for each in incidents] == ["no_workers", "outstanding"]
