@@ -54,7 +54,7 @@ async def fetch_schedule_zone(session: Session, params: Mapping[str, str]) -> st
     read = partial(session.account.read, fresh_s=SLOW_REFRESH_S)
     if run_id := params.get("run_id") or params.get("run") or ("namespace" not in params and params.get("id")):
         run = (await read(api.run(run_id))).value
-        return run and run.timezone
+        return run.timezone if run else None
     name = f"{params.get('namespace')}/{params['name']}" if "name" in params else params.get("schedule")
     return next((row.timezone for row in (await read(api.schedules(schedule=name))).rows), None) if name else None
 

@@ -19,7 +19,7 @@ def find_differences(examples: Sequence[tuple[str, ShowForm]]) -> dict[str, list
 
     The result is by run ID. It omits a group without a twin, and is empty for one whose stored error is its twin's.
     """
-    found = {}
+    found: dict[str, list[str]] = {}
     for alike in group_by(examples, lambda example: example[0][:ALIKE_CHARS]):
         words = {run.run_id: _words_of(run) for _, run in alike}
         if len(words) > 1:

@@ -23,10 +23,11 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
     """Load the deliveries page's data: up to `MAX_ENDPOINTS` endpoints, totals and a page of filtered deliveries."""
     params = ctx.params
     filters = {name: params[name].strip() for name in FILTERS if params.get(name, "").strip()}
-    endpoints, fetched, *ended = await asyncio.gather(
+    unsuccessful = [api.deliveries(state=each, limit=ROWS) for each in REDELIVERABLE]
+    endpoints, fetched, ended = await asyncio.gather(
         ctx.read(api.endpoints(), fresh_s=SLOW_REFRESH_S),
         ctx.search(api.deliveries(before=ctx.param("before"), limit=ROWS).with_query(**filters), fresh_s=FRESH_S),
-        *(ctx.search(api.deliveries(state=each, limit=ROWS), fresh_s=SLOW_REFRESH_S) for each in REDELIVERABLE),
+        asyncio.gather(*(ctx.search(call, fresh_s=SLOW_REFRESH_S) for call in unsuccessful)),
     )
     lines = endpoint_rows(endpoints.rows, ctx.now)
     return {

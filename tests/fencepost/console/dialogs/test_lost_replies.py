@@ -1,6 +1,7 @@
 """A form that is submitted twice, or whose reply is lost, reports what really happened and keeps its answers."""
 
 import asyncio
+import math
 import re
 
 import pytest
@@ -74,7 +75,9 @@ async def test_a_double_click_sends_the_form_once(failures):
 
 @pytest.mark.host
 @pytest.mark.gate
-async def test_a_bulk_action_goes_on_after_the_replies_to_two_steps_are_lost(failures):
+async def test_a_bulk_action_goes_on_after_the_replies_to_two_steps_are_lost(failures, monkeypatch):
+    # Each live update advances the test's clock by minutes, which would expire a step's remembered page.
+    monkeypatch.setattr("fencepost.console.account.EVICT_AFTER_S", math.inf)
     async with (
         serve(failures) as site,
         browser() as chromium,
