@@ -134,7 +134,7 @@ def test_a_command_that_three_people_paste_pays_once(shop):
     assert (late.returncode, "out of date" in late.stderr, shop.paid()) == (1, True, ["rent"])
 
 
-def test_the_advised_command_reruns_what_retry_on_excluded(shop):
+def test_a_bulk_rerun_repeats_what_retry_on_excluded(shop):
     shop.start_worker()
     names = [f"order{n:02}" for n in range(12)]
     for name in (*names, "closed"):

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from fencepost.conditions import TYPES
+from fencepost.conditions import TYPES, failing
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION, VERSION
 from tests.processes.access.test_voter_invitations import join, new_host  # noqa: F401 - a fixture
 from tests.processes.test_upgrade import ATTESTATION, MANUAL, PAGE, under_load, use_existing_features
@@ -211,6 +211,7 @@ def test_the_previous_release_knows_every_alert_that_a_held_cluster_can_store():
     """Its owner looks up the name of each open alert."""
     known = run_python(release_build(), "-c", "from fencepost.conditions import TYPES; print(*TYPES)").stdout.split()
     paged = {name for name, each in TYPES.items() if each.notify_after_s is not None}
+    paged = (paged - {failing.NAME}) | {failing.SCHEDULE, failing.JOBS, failing.RETRIES}  # its keys while it is held
     assert paged - set(known) == set(), "gate a new page on the cluster version, and list it here"
 
 

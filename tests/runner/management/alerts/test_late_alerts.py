@@ -120,5 +120,5 @@ async def test_another_schedule_of_the_same_task_keeps_its_warning(one, worker):
     failed = [spec(name, soon, target=target) for name in ("load", "other")]
     await one.apply(*failed, spec("payout", After("load"), required=True))
     pages = {page["dedup_key"].split("/", 3)[3]: str(page) for page in await serve(worker, 150, failing(worker))}
-    assert sorted(pages) == ["demo/outstanding/payout", "demo/failing/pay"]
+    assert sorted(pages) == ["demo/failing/pay", "demo/outstanding/payout"]
     assert "demo/other" in pages["demo/failing/pay"]
