@@ -35,7 +35,7 @@ class Oracle:
         self._repeats, self._gaps = Counter(), set()  # the periods that `--immediately` printed
         self._stretches = set()  # of time that a `start` left out, or that a restore lost
         self._inherited_at = now()
-        self._repaired_until = now()  # no cutover precedes the end of a period that 0.12.0 repaired
+        self._decided_until = now()  # no cutover precedes a repair of 0.12.0, or a time of a wrong clock
 
     def launches(self):
         return self._launches
@@ -57,7 +57,7 @@ class Oracle:
         self.files += files
         self._inherited_at = self._now()
         latest = max([self._now(), *(last for _, last in pages)])
-        self._repaired_until = latest + timedelta(days=PERIOD_DAYS[files[0].unit] + 2)
+        self._decided_until = latest + timedelta(days=PERIOD_DAYS[files[0].unit] + 2)
         for name, local in launches:
             self.launched(name, local)
         for first, last in pages:
@@ -90,7 +90,7 @@ class Oracle:
             self._report(f"an apply did not print two runs: {runs}")
         for at in (each for each in runs if not new.between(each, each)):
             self.counts["former times that were printed"] += 1
-            passed = max(self._now(), self._repaired_until)
+            passed = max(self._now(), self._decided_until)
             if self._has_periods and all(new.time_in(period) > passed for period in self.periods_of(at, at)):
                 self._report(f"a former time stays, although the new time of its period is still to come: {at}")
 
@@ -99,6 +99,10 @@ class Oracle:
         unit = self.files[-1].unit
         self._repeats.update(period_of(unit, each.days[0]) for each in repeats)
         self._gaps.update(period_of(unit, each.days[0]) for each in gaps)
+
+    def leapt(self, until):
+        """Record how far a wrong clock has planned. The new times up to then count as passed."""
+        self._decided_until = max(self._decided_until, until)
 
     def disturbed(self, first, last):
         """Record a stretch that a `start` leaves out, or that a restore loses. Only its periods may page."""

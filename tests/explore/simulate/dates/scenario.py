@@ -256,6 +256,7 @@ class DateScenario(Deployment):
     async def do_leap_and_rewind(self, days):
         """Run for a minute with a clock that is ahead, which may pay a period early, and then rewind."""
         self.oracle.next_runs.expire()
+        self.oracle.leapt(self._now() + timedelta(days=days))
         for by_s in (days * DAY_S, -days * DAY_S):
             self.cluster.stop()
             self.cluster.clock.step_ms += by_s * 1000
