@@ -11,7 +11,7 @@ STOP_WAIT_S = 12
 
 def stores_result(token):
     """Return whether a job asks for its task's result, which is its token and the attempt's number."""
-    return token % 3 != 0
+    return isinstance(token, int) and token % 3 != 0  # other plans name their work
 
 
 @dataclass(eq=False)
