@@ -187,8 +187,8 @@ class SkipTopic:
             cautions.append(f"It was {span.skip.resolution.summary}. Your answer replaces that resolution.")
         doubt = preview.assessment
         listed = self._fetch_outstanding(span) if obstacle and not _lacks_upstream(preview) else []
-        if not preview.verdict and (known := listed or list(filter(None, [span.skip.outstanding]))):
-            doubt = known[0].assessment  # a backfill that runs nothing has no verdict
+        if not preview.verdict and (known := listed[0] if listed else span.skip.outstanding):
+            doubt = known.assessment  # a backfill that runs nothing has no verdict
         for each in listed:
             doubt = doubt.covering(each.assessment)
             cautions += filter(None, [f"{each.guidance} {each.next_step}".strip()])

@@ -218,5 +218,5 @@ def test_the_commands_for_a_pruned_dependant_force_no_time_between_the_backfille
     site.prune(7.5)
     output = site.cli(f"backfill demo/load --from {at(1)} --to {at(7)} --include-skipped")
     assert re.findall(r"backfill demo/tick --from (\S+) --to \1 --force", output) == [at(1), at(3), at(4)]
-    assert output.count("check its effects first") == 3
+    assert output.count("Check its effects first") == 3
     assert f"and likewise for the others up to {at(6)}" in output

@@ -34,7 +34,7 @@ def test_the_skip_after_a_test_shows_both_arguments_and_a_cautioned_command_that
     printed = shop.cli(OUTSTANDING)
     assert 'its arguments: task = "pay", args = {"dry_run": false}' in printed
     assert 'the holder\'s:  task = "pay", args = {"dry_run": true}' in printed
-    assert "check its effects" in printed.partition("--force")[0]
+    assert "It may have run" in printed.partition("--force")[0]
     (skip,) = shop.client.runs(outstanding=True)
     assert '{"dry_run": true}' in shop.cli(f"show {skip.run_id}")
     assert not skip.outstanding.action  # which a script or a button would run
@@ -69,7 +69,7 @@ def test_a_forced_range_lifts_a_possible_hold_and_leaves_the_paid_days():
     shop.go_to(2, 12)
     shop.edit(cron="0 8 * * *", immediately=True)
     printed = shop.cli(OUTSTANDING)
-    assert "or under another scheduler: check its effects" in printed.partition("--force")[0]
+    assert "or under another scheduler" in printed.partition("--force")[0]
     assert "no run was created" in shop.cli(
         f"backfill shop/pay --from {shop.at(1, 10)} --to {shop.at(2, 12)} --include-skipped"
     )
@@ -435,4 +435,4 @@ def test_the_manual_run_of_another_period_is_a_caution_only_if_it_was_forced(fla
     shop.go_to(0, 14)
     shop.failing.add("pay")
     assert set(shop.paid_until(1)) == {0}
-    assert ("manual run succeeded" in shop.cli(OUTSTANDING)) == is_named
+    assert ("Manual run" in shop.cli(OUTSTANDING)) == is_named

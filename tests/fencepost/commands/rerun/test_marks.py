@@ -279,7 +279,7 @@ async def test_a_dependant_whose_run_was_skipped_counts_for_the_caution_as_for_t
     await assert_refused(site, f"rerun {payout} --succeeded --as-of {mark}", "a manual run of demo/report")
     result = await do(site, f"rerun {payout} --succeeded")
     assert site.work() == [("payout", 1), ("report", 1)]
-    assert "starts demo/report, where a manual run" in result.out + result.err
+    assert "starts demo/report: Manual run" in result.out + result.err
 
 
 async def test_a_run_that_is_resolved_while_its_list_is_rendered_gets_no_command():
