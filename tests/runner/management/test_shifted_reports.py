@@ -407,7 +407,7 @@ async def test_outstanding_work_that_was_due_early_has_both_times(has_run):
     else:
         desk.jump_to("01-24")
     assert isinstance(desk.record("01-25"), Run) == has_run
-    assert re.search(f"due {SUNDAY}: .* to {FRIDAY}", await desk.printed("runs --outstanding"))
+    assert re.search(f"(?s)due {SUNDAY}: .* to {FRIDAY}", await desk.printed("runs --outstanding"))
 
 
 async def test_recover_gives_the_shifted_time_of_a_run():
@@ -504,7 +504,7 @@ async def test_a_backfill_is_cautioned_about_what_happened_between_the_two_times
     desk.live_until("01-26")
     preview = await desk.in_range("backfill", "01-25", include_skipped=True, dry_run=True)
     (caution,) = preview["warnings"]
-    assert "manual run" in caution
+    assert "Manual run" in caution
     assert "command.argv" in caution
 
 

@@ -91,7 +91,8 @@ def warn_of_second_run(commit: Commit, period: ManualPeriod, *, makes_up: bool) 
 
 def _advise_one_run(commit: Commit, period: ManualPeriod, other: _Other) -> str:
     """A free worker starts the manual run before anyone can withdraw it, so prefer a pause that skips only the other."""
-    can_pause = other.time.at_ms > commit.head.now_ms and period.schedule.schedule_id == period.root.schedule_id
+    is_to_come = due_times.due_ms(period.root, other.time.at_ms) > commit.head.now_ms
+    can_pause = is_to_come and period.schedule.schedule_id == period.root.schedule_id
     if can_pause and other.remedy is not None and period.may_do_work_of(other.time):
         return f"unless you meant an extra run, let this one succeed, and {other.remedy}"
     return f"unless you meant an extra run, {withdrawal(period.run)}"
