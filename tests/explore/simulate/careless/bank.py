@@ -442,7 +442,9 @@ class Bank:
     def _is_paid(self, due):
         payments = (each for each in self._launches if each.has_succeeded and not each.is_test)
         own = (each for each in payments if each.account == due.account)
-        return any(due.includes(each.day) or due.shares_week_with(each) for each in own)
+        of_period = [each for each in self._dues if each.account == due.account and due.includes(each.local.date())]
+        times = of_period if due.is_displaced else [due]
+        return any(due.includes(each.day) or any(time.shares_week_with(each) for time in times) for each in own)
 
     def _is_excused(self, due):
         """A period stays excused if its time was stopped, whichever time an edit gave it before or afterwards."""

@@ -258,6 +258,7 @@ class DateScenario(Deployment):
         self.oracle.next_runs.expire()
         self.oracle.leapt(self._now() + timedelta(days=days))
         for by_s in (days * DAY_S, -days * DAY_S):
+            self._note_start()  # the wrong clock records its omissions too
             self.cluster.stop()
             self.cluster.clock.step_ms += by_s * 1000
             await self.cluster.start()
