@@ -190,7 +190,8 @@ def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Ite
         else:
             before = _definition_lines(endpoints=tuple(each for each in stored.endpoints if each.name == new.name))
             after = _definition_lines(endpoints=(new,))
-        yield f"{cell(name)}:"
+        if before != after:  # `--immediately` can change a schedule whose definition stays
+            yield f"{cell(name)}:"
         yield from (_SIGNS[line[0]](f"  {cell(line)}") for line in ndiff(before, after) if line[0] in _SIGNS)
 
 

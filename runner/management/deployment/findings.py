@@ -97,6 +97,7 @@ class Code(StrEnum):
     IMMEDIATE_REPEAT = auto()
     IMMEDIATE_UNDER_ONCE = auto()
     MERGE_MUST_WAIT = auto()
+    REPEATED_BACKFILL = auto()
     UPSTREAM_MUST_WAIT = auto()
 
     # Times
@@ -223,6 +224,7 @@ RULES: Final[Mapping[Code, Rule]] = {
     Code.IMMEDIATE_REPEAT: _WARNING,
     Code.IMMEDIATE_UNDER_ONCE: _WARNING,
     Code.MERGE_MUST_WAIT: _REFUSAL,
+    Code.REPEATED_BACKFILL: _MUST_WAIT,
     Code.UPSTREAM_MUST_WAIT: _MUST_WAIT,
     # Times
     Code.UNRECORDED_PERIODS: _REFUSAL,

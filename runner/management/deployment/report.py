@@ -25,6 +25,8 @@ from fencepost.runner.management.deployment.wording import describe
 from fencepost.runner.management.forms.advice import Advice, Offer
 from fencepost.runner.management.forms.cutovers import describe_next_runs
 from fencepost.runner.management.forms.deployment_text import describe_refused, explain_refused_findings
+from fencepost.runner.management.forms.due_times import past_until_ms
+from fencepost.runner.management.forms.periods import held_ahead
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 _TITLES: Final = {409: "Conflict", 422: "Unprocessable Content"}
@@ -127,7 +129,8 @@ class Report:
             with suppress(BadExpression):  # this voter lacks the zone of its former times
                 if (row := row_of(spec)) is not None:
                     served = periods_to_skip(commit.tables, commit.head, [row])
-                    notes.append(describe_next_runs(row, commit.now_ms, served))
+                    held = held_ahead(commit, row, row, past_until_ms(row, commit.now_ms))
+                    notes.append(describe_next_runs(row, commit.now_ms, served, held))
         omitted = max(len(findings) + len(self.retimed) - MAX_NOTES, 0)
         if omitted:
             notes.append(f"further notes omitted: {omitted:,}")

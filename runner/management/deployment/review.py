@@ -106,7 +106,6 @@ _APPLY_CHECKS: Final[Sequence[Check[Callable[[Context], Iterable[Finding]]]]] = 
 _SLICE_CHECKS: Final[Sequence[Check[Callable[[Context, Sequence[ScheduleSpec]], Iterable[Finding]]]]] = (
     Check(targets.check_targets, retry=targets.check_targets),
     Check(pipefail.check_pipefail),
-    Check(cutovers.check_idle_periods),
     Check(replacements.check_merges),
     Check(times.check_calendar_ends, retry=times.check_calendar_ends),
     Check(revivals.check_revivals, retry=revivals.recheck_revivals),
@@ -289,27 +288,32 @@ def _check_later_steps(context: Context, read_state: ReadState) -> Sliced[OpResu
 
 def _find_cutovers(report: Report, read_state: ReadState) -> Sliced[list[Finding]]:
     """Decide each change of times at the time of the match, and return the refusals of those that cannot wait."""
-    context, must_wait = report.context, list[Finding]()
+    context, must_wait, doubts = report.context, list[Finding](), list[cutovers.Doubt]()
 
     def read(current: Context, spec: ScheduleSpec) -> list[tuple[cutovers.Change, list[ScheduleSpec]]]:
         return [
             (each, dependant_frequency.read_payments(current, each)) for each in cutovers.read_changes(current, spec)
         ]
 
+    def add(findings: Sequence[Finding]) -> None:
+        must_wait.extend(each for each in findings if each.rule.level is Level.REFUSAL)
+        report.add(each for each in findings if each.rule.level is not Level.REFUSAL)
+
     specs = [spec for spec in context.op.schedules if cutovers.may_change_times(context, spec)]
     changes = yield from _read_in_slices(context, read_state, specs, read)
     for change, payments in sorted(changes, key=lambda each: each[0].concerns_after):
         spec = change.spec
         findings, decision, until_ms = cutovers.check_change(context, change)
-        must_wait += (each for each in findings if each.rule.level is Level.REFUSAL)
-        report.add(each for each in findings if each.rule.level is not Level.REFUSAL)
+        add(findings)
         report.add(dependant_frequency.check_frequency(context, change, payments))
         report.until_ms = min(filter(None, (report.until_ms, until_ms)), default=None)
         if decision is not None:
             context.decisions[spec.full_name] = decision
         if change.has_new_times:
             report.retimed.append(spec)
+        doubts += cutovers.find_doubts(context, change)
         yield
+    add((yield from _read_in_slices(context, read_state, doubts, cutovers.check_doubt)))
     return must_wait
 
 
@@ -358,15 +362,15 @@ def _weigh_by_work(report: Report, read_state: ReadState) -> Sliced[None]:
             report.findings[index] = stakes.weigh(context, report.findings[index])
 
 
-def _read_in_slices[T](
+def _read_in_slices[S, T](
     context: Context,
     read_state: ReadState,
-    specs: Sequence[ScheduleSpec],
-    read: Callable[[Context, ScheduleSpec], Iterable[T]],
+    items: Sequence[S],
+    read: Callable[[Context, S], Iterable[T]],
 ) -> Sliced[list[T]]:
     found: list[T] = []
-    for batch in batches(specs, SLICE):
+    for batch in batches(items, SLICE):
         db = yield
         current = dataclasses.replace(context, state=read_state(db))
-        found += [each for spec in batch for each in read(current, spec)]
+        found += [each for item in batch for each in read(current, item)]
     return found

@@ -101,8 +101,12 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " at {former}; choose a later time, or apply with --immediately, which leaves out a local date."
     ),
     Code.IDLE_PERIOD: (
-        "{schedule}: its occurrence of {at} was paused or excluded, and {period} gets no run at {new} in its place;"
-        " if that work is still needed, apply again with --immediately"
+        "{schedule}: {period} gets no run at {at}, and none at a new time in its place;"
+        " if that work is still needed, {fix}"
+    ),
+    Code.REPEATED_BACKFILL: (
+        "{schedule}: {period} has been backfilled, and the new times would run it again;"
+        " apply it just after {at}, or accept that with --immediately."
     ),
     Code.MERGE_MUST_WAIT: (
         "{schedule}: it may take on the work of {other}, which is pruned, but its period gets no run at {new};"

@@ -1,6 +1,6 @@
 """Describes a change of times that is waiting for its cutover."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
@@ -41,7 +41,7 @@ def with_cutover(
 def _marked(form: PlannedForm, rule: str, because: str) -> PlannedForm:
     if isinstance(form, ExplainedForm):
         form = replace(form, because="; ".join(filter(None, (form.because, because))))
-    return replace(form, rule=form.rule or rule)
+    return replace(form, rule=rule)
 
 
 def explain_cutover(root: Schedule, span_ms: tuple[int, int], now_ms: int, *, is_recent: bool) -> list[WhyForm]:
@@ -59,29 +59,31 @@ def explain_cutover(root: Schedule, span_ms: tuple[int, int], now_ms: int, *, is
     ):
         return []
     says = f"the times that were applied at {format_timestamp(splice.edited_ms)} take effect only after this"
+    says += "" if is_left_out else " last former time"
     return [
         WhyForm(format_timestamp(splice.cutover_ms), "cutover", None, f"{says}, so that no period gains or loses a run")
     ]
 
 
-def describe_next_runs(row: Schedule, now_ms: int, served: Sequence[ServedPeriod]) -> str:
+def describe_next_runs(row: Schedule, now_ms: int, served: Sequence[ServedPeriod], held: Collection[int]) -> str:
     """Return the note of an apply that has changed a schedule's times.
 
     Args:
         served: the periods whose former times will be skipped, as an earlier release has decided.
+        held: the coming times that `once` will skip.
 
     Raises:
         BadExpression: see `occurrences`.
     """
     name = row.spec.qualified_name
-    coming = without_skips(upcoming(row, now_ms))
+    coming = without_skips(upcoming(row, max(now_ms, (row.resume_ms or 0) - 1)))
     runs = list(islice((each for each in coming if not _is_done(row, each.at_ms, served)), 2))
     if not runs or row.reached_max_runs:
         return f"{name}: it has no further run"
-    note = f"{name}: {'next' if row.enabled else 'once it is enabled, it next'} runs at "
-    note += " and at ".join(_describe_run(row, each) for each in runs)
+    note = f"{name}: {'next' if row.enabled or row.resume_ms else 'once it is enabled, it next'} runs at "
+    note += " and at ".join(_describe_run(row, each, held) for each in runs)
     if is_former_time(row, runs[0].at_ms) and runs[0].at_ms > now_ms:
-        return f"{note}; to prevent a run at a former time, apply again with --immediately"
+        return f"{note}; to prevent a run at a former time, which its period then loses, apply again with --immediately"
     if row.splice is not None and row.splice.cutover_ms > now_ms:
         return f"{note}; its new times begin after {format_timestamp(row.splice.cutover_ms)}, so that no period gains a run"
     return note
@@ -93,7 +95,8 @@ def _is_done(row: Schedule, at_ms: int, served: Sequence[ServedPeriod]) -> bool:
     return is_surplus or row.early_until_ms(at_ms) is not None
 
 
-def _describe_run(row: Schedule, run: Placed) -> str:
+def _describe_run(row: Schedule, run: Placed, held: Collection[int]) -> str:
     remarks = ["former time"] if is_former_time(row, run.at_ms) else []
     remarks += [f"shifted from {format_timestamp(run.at_ms)}"] if run.due_ms != run.at_ms else []
+    remarks += ["but `once` skips it"] if run.at_ms in held else []
     return format_timestamp(run.due_ms) + (f" ({', '.join(remarks)})" if remarks else "")

@@ -70,6 +70,7 @@ def occurrence_forms(
     *,
     explain: bool = False,
     blocked: BlockedForm | None = None,
+    after_pauses: Sequence[tuple[int, BlockedForm | None]] = (),
     slot_note: str | None = None,
     served: Sequence[ServedPeriod] = (),
 ) -> Iterator[tuple[int, PlannedForm]]:
@@ -78,6 +79,7 @@ def occurrence_forms(
     Args:
         planned_ms: occurrences up to this time are already counted toward `max_runs`.
         blocked: if set, every occurrence is explained.
+        after_pauses: ascending, the last scheduled time in each pause that ends, and what replaces `blocked` then.
         slot_note: describes the slot holder; added to the next occurrence, or to all during a freeze.
         served: the chain's `periods_to_skip`. If one has a coming occurrence, every occurrence is explained.
 
@@ -85,7 +87,8 @@ def occurrence_forms(
         BadExpression: as `occurrences`.
     """
     timing = whole_timing(row)
-    remaining = _remaining_runs(row, timing, planned_ms, after_ms)
+    counted_ms = planned_ms if row.resume_ms is None else past_until_ms(row, row.resume_ms - 1)
+    remaining = _remaining_runs(row, timing, counted_ms, after_ms)
     may_have_ended = remaining is None and row.spec.max_runs is not None
     surplus_ms = {at_ms for at_ms in _surplus_times(timing, served) if at_ms > planned_ms}
     explain = explain or blocked is not None or may_have_ended or bool(surplus_ms)
@@ -94,17 +97,20 @@ def occurrence_forms(
     own = with_cutover(list_forms(row, timing, after_ms, explain=explain), row, after_ms, planned_ms)
     for at_ms, listed in heapq.merge(own, omitted, key=itemgetter(0)):
         is_coming = at_ms > planned_ms
+        blocked = next((each for end_ms, each in reversed(after_pauses) if end_ms < at_ms), blocked)
         if is_coming and remaining == 0:
             return
         if is_coming and (early_ms := row.early_until_ms(at_ms)) is not None:
-            yield from occurrence_forms(row, early_ms, planned_ms, explain=explain, blocked=blocked, served=served)
+            yield from occurrence_forms(
+                row, early_ms, planned_ms, explain=explain, blocked=blocked, after_pauses=after_pauses, served=served
+            )
             return
         if at_ms in surplus_ms and blocked is None:
             rule = None if listed.rule == "jitter" else listed.rule
             yield at_ms, replace(listed, rule=rule, skipped="earlier_definition", because=_SURPLUS, starts=UNSET)
             continue
         will_run = is_coming and not (isinstance(listed, ExplainedForm) and listed.skipped)
-        if will_run and remaining is not None:
+        if will_run and remaining is not None and at_ms > counted_ms:
             remaining -= 1
         if not isinstance(listed, ExplainedForm):
             yield at_ms, listed

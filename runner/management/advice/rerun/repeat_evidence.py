@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.outstanding.resolutions import DONE
 from fencepost.models.rerun.verdicts import Assessment
+from fencepost.runner.calendar.periods import length_ms, unit_of
 from fencepost.runner.checkpoint.apply.rerun.marks import is_settled
 from fencepost.runner.checkpoint.apply.retries.retry_lists import was_list_shortened
 from fencepost.runner.checkpoint.apply.runs.new_run import repeat_policy
@@ -319,7 +320,7 @@ def _evidence_of_schedule(head: Head, chain: Chain, since_ms: int, at_ms: int) -
     """Return the reasons for which another run may have done work that was due at `at_ms`, without a record of it."""
     schedule, root = chain[0], chain[-1]
     retimed = filter(_was_retimed, (schedule, root))  # a dependant has the times of its root
-    retimed_ms = max(map(_last_retiming_ms, retimed), default=None)
+    retimed_ms = max(filter(None, (_last_retiming_ms(each, at_ms) for each in retimed)), default=None)
     # Only retention deletes manual runs, whereas `keep` also advances `pruned_before_ms`.
     is_past_retention = at_ms + schedule.spec.retention_s * 1_000 <= head.now_ms
     return Evidence(
@@ -329,9 +330,20 @@ def _evidence_of_schedule(head: Head, chain: Chain, since_ms: int, at_ms: int) -
     )
 
 
-def _last_retiming_ms(schedule: Schedule) -> int:
-    """Return when the edit was applied. Its cutover may still be to come."""
-    return coverage_of(schedule).retimed_ms if schedule.splice is None else schedule.splice.edited_ms
+def _last_retiming_ms(schedule: Schedule, at_ms: int) -> int | None:
+    """Return when the last edit was applied; None if it cannot have given an occurrence's period another run.
+
+    It cannot if its cutover waited for that occurrence, no other edit fell in that period, and the unit stayed.
+    """
+    splice, covered = schedule.splice, coverage_of(schedule)
+    if splice is None:
+        return covered.retimed_ms
+    former, unit = splice.former[-1], unit_of(schedule.spec.trigger)
+    has_waited = covered.created_ms < splice.edited_ms < at_ms <= min(splice.until_ms, splice.cutover_ms)
+    if not has_waited or unit is None or unit != unit_of(former.trigger):
+        return splice.edited_ms
+    is_only_edit = former.after_ms == covered.created_ms or former.after_ms < at_ms - length_ms(unit)
+    return None if is_only_edit else splice.edited_ms
 
 
 def _was_retimed(schedule: Schedule) -> bool:

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs import slot_queue
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker
+from fencepost.runner.management.forms.due_times import past_until_ms
 from fencepost.runner.management.forms.leftover_work import leftovers_of_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
 from fencepost.runner.params import default_target, has_required_params
@@ -33,7 +34,7 @@ class DependencyChains:
         """Cache `rows`, and read the freeze state and their uncertain runs from the database."""
         self._db, self._diagnose, self._freeze = db, diagnose, current_freeze(db)
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
-        self._blockers: dict[str, BlockedForm | None] = {}
+        self._blockers: dict[tuple[str, bool], BlockedForm | None] = {}
         self._uncertain = slot_queue.unresolved_runs(db, [row.schedule_id for row in rows])
         self._worker_problems: dict[bytes, TargetProblem | None] = {}
 
@@ -63,19 +64,27 @@ class DependencyChains:
                 )
         return None
 
+    def blockers_after_pauses(self, chain: Chain) -> list[tuple[int, BlockedForm | None]]:
+        """Return the last scheduled time in each of a chain's pauses that ends, and the `first_blocker` after it."""
+        found = []
+        for end_ms in sorted({each.resume_ms for each in chain if each.resume_ms is not None}):
+            chain = tuple(replace(each, enabled=True) if each.resume_ms == end_ms else each for each in chain)
+            found.append((past_until_ms(chain[-1], end_ms - 1), self.first_blocker(chain)))
+        return found
+
     def _own_blocker(self, row: Schedule) -> BlockedForm | None:
         """Return why this schedule itself is blocked, or None. The result is cached per schedule.
 
         Runs with an unconfirmed outcome block it only if they fill its concurrency limit.
         """
-        if row.schedule_id not in self._blockers:
+        if (key := (row.schedule_id, row.enabled)) not in self._blockers:
             if row.schedule_id not in self._uncertain:
                 self._uncertain |= slot_queue.unresolved_runs(self._db, [row.schedule_id])
             uncertain = self._uncertain[row.schedule_id]
             is_full = len(uncertain) >= concurrency_limit(row.spec)
             run = queries.run(self._db, uncertain[0]) if is_full else None
-            self._blockers[row.schedule_id] = blocked_form(row, self._freeze, run, self._worker_problem(row.spec))
-        return self._blockers[row.schedule_id]
+            self._blockers[key] = blocked_form(row, self._freeze, run, self._worker_problem(row.spec))
+        return self._blockers[key]
 
     def _worker_problem(self, spec: ScheduleSpec) -> TargetProblem | None:
         """Return why workers cannot run a schedule's default target, or None.

@@ -124,6 +124,7 @@ def list_next_occurrences(
         planned_ms,
         explain=explain or bool(upstream) or bool(held),
         blocked=blocked,
+        after_pauses=chains.blockers_after_pauses(schedules),
         slot_note=describe_slot_holder(db, row),
         served=periods_to_skip(db, head, schedules),
     )

@@ -95,13 +95,20 @@ def explain_range(
         span = _with_shifted_into(span, chain[-1])
     blocked, slot_note = chains.first_blocker(chain), describe_slot_holder(db, row)
     planned_ms = planned_until_ms(chain[-1], queries.head(db), blocked)
-    served = periods_to_skip(db, queries.head(db), chain)
+    served, after_pauses = periods_to_skip(db, queries.head(db), chain), chains.blockers_after_pauses(chain)
     held = held_ahead(Commit.read_only(db, 0, VERSION), row, chain[-1], planned_ms)
 
     def forms(after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
         """Return the explained occurrences after `after_ms` with their times, from the chain's root calendar."""
         found = occurrence_forms(
-            chain[-1], after_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note, served=served
+            chain[-1],
+            after_ms,
+            planned_ms,
+            explain=True,
+            blocked=blocked,
+            after_pauses=after_pauses,
+            slot_note=slot_note,
+            served=served,
         )
         found = with_held_periods(found, held)
         return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])

@@ -1,35 +1,37 @@
 """Finds when each change of times takes effect, and refuses one that must wait but cannot.
 
-`planning.cutovers` decides that from calendars alone. Only the warning about a pause reads a schedule's runs.
+`planning.cutovers` decides that from calendars alone. Only `check_doubt` reads a schedule's runs.
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import islice, takewhile
+from contextlib import suppress
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from fencepost.models.periods import period_label
-from fencepost.runner.calendar import BadExpression
+from fencepost.runner.calendar import BadExpression, next_occurrence, next_run
 from fencepost.runner.calendar.cutover import Side, unit_in
 from fencepost.runner.calendar.due_twice import day_of
-from fencepost.runner.calendar.periods import Unit, length_ms, per_of, unbounded, unit_of
+from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Unit, length_ms, per_of, period_in, unbounded, unit_of
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times, is_pruned
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times, is_pruned, known_since_ms
+from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.dependants import predecessors
 from fencepost.runner.checkpoint.tables.recovery import restored
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import period_dates
-from fencepost.runner.management.deployment.checks.chains import root_after_apply
+from fencepost.runner.management.deployment.checks.chains import root_after_apply, work_after_apply
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
-from fencepost.runner.management.forms.due_times import past_until_ms
+from fencepost.runner.management.forms.due_times import past_until_ms, without_skips
 from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.planning.cutovers import (
     Comparison,
@@ -40,12 +42,15 @@ from fencepost.runner.planning.cutovers import (
     listed_past_times,
 )
 from fencepost.runner.planning.edited_rows import edited_row
+from fencepost.runner.planning.shift.moves import upcoming
 from fencepost.runner.planning.shift.pauses import unexcused
 from fencepost.runner.schedule_spec import MAX_MOVE_MS, After, Manual, ScheduleSpec, counts_from_apply
 
 _MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
 _MAX_NAMED: Final = 4
 """How many added or lost runs a warning examines. Between zones, a daily job has two at most."""
+_UNDO: Final = "keep or restore the former definition until after that run"
+_RESUME: Final = "end the pause before that time, or backfill it afterwards"
 
 
 class Change(NamedTuple):
@@ -55,6 +60,7 @@ class Change(NamedTuple):
         source: the stored schedule that had the work.
         old_root: the one that gave `source` its times.
         new_root: the definition that has the new times, and its row.
+        is_backfilled: `source` has a record from before its creation.
     """
 
     spec: ScheduleSpec
@@ -62,6 +68,7 @@ class Change(NamedTuple):
     old_root: Schedule
     new_root: tuple[ScheduleSpec, Schedule | None]
     retiming: Retiming
+    is_backfilled: bool
 
     @property
     def concerns_after(self) -> bool:
@@ -87,6 +94,20 @@ class Verdict(NamedTuple):
     until_ms: int | None = None
 
 
+class Doubt(NamedTuple):
+    """A run that a change drops from its period, or adds to it.
+
+    Attributes:
+        span_ms: the inclusive times at which the period may have had a run in its place.
+        fix: how to get a dropped run; None for an added one.
+    """
+
+    change: Change
+    facts: dict[str, str]
+    span_ms: tuple[int, int]
+    fix: str | None
+
+
 def may_change_times(context: Context, spec: ScheduleSpec) -> bool:
     source = context.source_row(spec)
     if source is None or spec.is_rule or source.spec.is_rule:
@@ -107,7 +128,10 @@ def read_changes(context: Context, spec: ScheduleSpec) -> Iterator[Change]:
         return
     since_ms, backup_ms = _moved_since_ms(context, source), _backup_ms(context)
     retiming = Retiming(source.spec.full_name, is_replacement, is_immediate, since_ms, backup_ms)
-    yield Change(spec, source, old_root, new_root, retiming)
+    early_ms = coverage.recorded_times(
+        context.db, source.schedule_id, (0, coverage_of(source).created_ms), 1, newest=True
+    )
+    yield Change(spec, source, old_root, new_root, retiming, is_backfilled=bool(early_ms))
 
 
 def _starts_afresh(source: Schedule, old_root: Schedule, new_root: ScheduleSpec, now_ms: int) -> bool:
@@ -203,19 +227,20 @@ def _warn_of_effects(spec: ScheduleSpec, found: Comparison, after_ms: int) -> It
     """Name the periods that a change repeats or leaves out because it does not wait."""
     former_ms, withheld_ms, _ = found.boundary
     code = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
-    for facts in _periods_between(found.new, max(after_ms, (spec.start_ms or 0) - 1), withheld_ms or 0):
-        yield Finding(code, spec.qualified_name, facts)
-    for facts in _periods_between(found.old, found.old.passed_ms, former_ms or 0):
-        yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, facts)
+    gained = _periods_between(found.new, max(after_ms, (spec.start_ms or 0) - 1), withheld_ms or 0)
+    lost = _periods_between(found.old, found.old.passed_ms, former_ms or 0)
+    # Under `shift`, a period can lose its run to a new time that has passed. That one is no further run.
+    yield from (Finding(code, spec.qualified_name, facts) for period, facts in gained.items() if period not in lost)
+    yield from (Finding(Code.IMMEDIATE_GAP, spec.qualified_name, facts) for facts in lost.values())
 
 
-def _periods_between(side: Side, after_ms: int, until_ms: int) -> list[dict[str, str]]:
+def _periods_between(side: Side, after_ms: int, until_ms: int) -> dict[str, dict[str, str]]:
     """Return each period that has an occurrence in a span, with the first of them."""
     periods: dict[str, dict[str, str]] = {}
     for at_ms in islice(takewhile(lambda each: each <= until_ms, side.times_after(after_ms)), _MAX_NAMED):
         facts = _period_facts(side, at_ms)
         periods.setdefault(facts["period"], facts)
-    return list(periods.values())
+    return periods
 
 
 def _period_facts(side: Side, at_ms: int) -> dict[str, str]:
@@ -224,29 +249,98 @@ def _period_facts(side: Side, at_ms: int) -> dict[str, str]:
     return {"period": period_label(per, period_dates(per, day_of(piece, at_ms)).first), "at": format_timestamp(at_ms)}
 
 
-def check_idle_periods(context: Context, specs: Sequence[ScheduleSpec]) -> Iterator[Finding]:
-    """Find each new time that is left out for the sake of a former one which was paused or excluded."""
-    for spec in specs:
-        decision, source = context.decisions.get(spec.full_name), context.source_row(spec)
-        if decision is None or decision.comparison is None or source is None:
-            continue
-        former_ms, withheld_ms, _ = decision.comparison.boundary
-        if former_ms is None or not former_ms <= context.commit.now_ms < (withheld_ms or 0):
-            continue
-        record = queries.run_or_skip_at(context.db, source.schedule_id, former_ms)
-        is_passed_over = former_ms <= source.watermark_ms or _is_excused(source, former_ms, context.commit.now_ms)
-        # Other times were in force before these, so the lack of a record shows nothing.
-        since_ms = coverage_of(source).retimed_ms if source.splice is None else source.splice.since_ms
-        has_history = former_ms > max(since_ms, coverage_of(source).created_ms) and not is_pruned(source, former_ms)
-        if (record is None and is_passed_over and has_history) or (record is not None and record.reason == "excluded"):
-            facts = _period_facts(decision.comparison.old, former_ms) | {"new": format_timestamp(withheld_ms or 0)}
-            yield Finding(Code.IDLE_PERIOD, spec.qualified_name, facts)
+def find_doubts(context: Context, change: Change) -> Iterator[Doubt]:
+    """Find the runs that a change drops or adds, although its calendars have the right counts. This reads no table."""
+    spec, source = change.spec, change.source
+    if change.concerns_after or spec.shadow or source.spec.shadow or source.reached_max_runs:
+        return
+    with suppress(BadExpression):  # the stored zone is not installed any more, and this apply may be the repair
+        decision = context.decisions.get(spec.full_name)
+        if decision is not None and decision.comparison is not None:
+            yield from islice(_idle_former_times(context, change, decision.comparison), 1)
+        units = filter(None, (unit_of(each.trigger) for each in (spec, source.spec)))
+        reach_ms = max(map(length_ms, units), default=0) + (MAX_MOVE_MS if source.is_shifted else 0)
+        if context.commit.now_ms - coverage_of(source).created_ms < reach_ms:
+            edited = context.row_after(spec)
+            if source.deleted_ms is None:
+                yield from _unmatched_first_run(context, change, source, edited, _UNDO)
+            if change.is_backfilled:
+                yield from _unmatched_first_run(context, change, edited, source, None)
 
 
-def _is_excused(row: Schedule, at_ms: int, now_ms: int) -> bool:
-    """Return whether a pause that ended now would leave an occurrence without a record. Under `shift`, it may wait."""
+def _idle_former_times(context: Context, change: Change, found: Comparison) -> Iterator[Doubt]:
+    """Yield the former times that stand in for new ones, and that a pause or an exclusion may keep from running."""
+    source, now_ms = change.source, context.commit.now_ms
+    former_ms, withheld_ms, _ = found.boundary
+    if former_ms is None:
+        return
+    if former_ms <= now_ms < (withheld_ms or 0):
+        # Other times were in force before the known ones, so the lack of a record shows nothing.
+        since_ms = max(known_since_ms(source), coverage_of(source).created_ms)
+        is_passed_over = former_ms <= source.watermark_ms or _is_excused(source, former_ms, now_ms)
+        if is_passed_over and former_ms > since_ms and not is_pruned(source, former_ms):
+            fix = f"apply again with --immediately, to run it at {format_timestamp(withheld_ms or 0)}"
+            yield Doubt(change, _period_facts(found.old, former_ms), (former_ms, former_ms), fix)
+    coming_ms = takewhile(lambda at_ms: at_ms <= former_ms, found.old.times_after(found.old.passed_ms))
+    for at_ms in islice(coming_ms, _MAX_NAMED) if former_ms > found.old.passed_ms else ():
+        if _is_skipped(source, at_ms):
+            continue
+        if change.spec.exclude and _is_skipped(context.row_after(change.spec), at_ms):
+            yield Doubt(change, _period_facts(found.old, at_ms), (at_ms, at_ms), _UNDO)
+        elif source.resume_ms is not None and _is_excused(source, at_ms, source.resume_ms - 1):
+            yield Doubt(change, _period_facts(found.old, at_ms), (at_ms, at_ms), _RESUME)
+
+
+def _is_skipped(row: Schedule, at_ms: int) -> bool:
+    found = next_occurrence(whole_timing(row), at_ms - 1)
+    return found is not None and found.at_ms == at_ms and found.skipped is not None
+
+
+def _is_excused(row: Schedule, at_ms: int, end_ms: int) -> bool:
+    """Return whether a pause that ended then would leave an occurrence without a record. Under `shift`, it may wait."""
     return (
         not row.enabled
-        and at_ms <= past_until_ms(row, now_ms)
-        and all(each.at_ms != at_ms for each in unexcused(row, now_ms))
+        and at_ms <= past_until_ms(row, end_ms)
+        and all(each.at_ms != at_ms for each in unexcused(row, end_ms))
     )
+
+
+def _unmatched_first_run(
+    context: Context, change: Change, row: Schedule, other: Schedule, fix: str | None
+) -> Iterator[Doubt]:
+    """Yield a coming run that `other` lacks, if its own time in that period precedes the schedule's creation."""
+    head, created_ms = context.commit.head, coverage_of(change.source).created_ms
+    present_ms = min(listed_past_times(change.spec, change.new_root[1], head), default=head.now_ms + 1) - 1
+    runs, others = ((each.at_ms for each in without_skips(upcoming(version, present_ms))) for version in (row, other))
+    if (first_ms := next(runs, None)) is None:
+        return
+    timing, other_timing = whole_timing(row).in_force(first_ms), unbounded(whole_timing(other))
+    if (unit := unit_of(timing.trigger)) is None:
+        return
+    period = period_in(unit, first_ms, timing.zone)
+    span, other_span = period.span_in(timing.zone), period.span_in(other_timing.zone)
+    early = next_run(other_timing, other_span.start_ms - 1)
+    if early is None or early.at_ms > created_ms or not other_span.covers(early.at_ms):
+        return
+    matched = sum(1 for _ in islice(takewhile(lambda at_ms: at_ms < other_span.end_ms, others), MAX_PER_PERIOD))
+    for at_ms in islice(takewhile(span.covers, chain([first_ms], runs)), matched, min(matched + 1, MAX_PER_PERIOD)):
+        yield Doubt(change, _period_facts(Side([timing], 0), at_ms), (other_span.start_ms, created_ms), fix)
+
+
+def check_doubt(context: Context, doubt: Doubt) -> Iterator[Finding]:
+    """Report a dropped run unless its period has had another, and an added one if it has."""
+    change, facts, span_ms, fix = doubt
+    spec, schedule_id = change.spec, change.source.schedule_id
+    at_ms = max(coverage.recorded_times(context.db, schedule_id, span_ms, 1, newest=True), default=span_ms[1])
+    record = queries.run_or_skip_at(context.db, schedule_id, at_ms)
+    has_run = record is not None and record.reason != "excluded"
+    if has_run != (fix is None):
+        return
+    work = [each for each in work_after_apply(context, spec) if not each.shadow]
+    payments = list(filter(is_not_idempotent, work))
+    if fix is not None and (payments or any(each.is_required for each in work)):
+        yield Finding(Code.IDLE_PERIOD, spec.qualified_name, facts | {"fix": fix})
+    elif fix is None and payments:
+        code = Code.IMMEDIATE_REPEAT if change.retiming.is_immediate else Code.REPEATED_BACKFILL
+        is_held = spec.once or all(each.once for each in payments)
+        yield Finding(Code.IMMEDIATE_UNDER_ONCE if is_held else code, spec.qualified_name, facts)

@@ -14,9 +14,9 @@ from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
 from fencepost.runner.calendar.cron.fire_times import offset_s
 from fencepost.runner.calendar.cron.wall import DAY_S, EPOCH_ORDINAL
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS, Exclusions, differences
-from fencepost.runner.checkpoint.apply.schedules.first_watermark import planning_start
 from fencepost.runner.management.deployment.context import Context
 from fencepost.runner.management.deployment.findings import Code, Finding
+from fencepost.runner.planning.calendars import whole_timing
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 _HORIZON_S: Final = 366 * DAY_S
@@ -31,15 +31,14 @@ def check_exclusion_edit(context: Context, spec: ScheduleSpec) -> Iterator[Findi
         return
     if spec.shift or row.spec.shift:
         return  # an excluded date moves, and does not come or go
-    commit = context.commit
     with suppress(BadExpression):  # the apply refuses it, and gives the reason
-        new = timing_of(spec, planning_start(spec, row, commit.head, commit.version).anchor_ms)
+        new = whole_timing(context.row_after(spec))
         old = timing_of(row.spec, row.anchor_ms)
         for code, excluding, allowing in (
             (Code.NO_LONGER_EXCLUDED, old.exclusions, new.exclusions),
             (Code.NEWLY_EXCLUDED, new.exclusions, old.exclusions),
         ):
-            if dates := _find_dates(new, excluding, allowing, commit.now_ms):
+            if dates := _find_dates(new, excluding, allowing, context.commit.now_ms):
                 named = ", ".join(map(str, dates[:_MAX_NAMED]))
                 yield Finding(
                     code, spec.qualified_name, {"dates": named + (" and later" if dates[_MAX_NAMED:] else "")}

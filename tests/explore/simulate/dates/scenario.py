@@ -153,7 +153,8 @@ class DateScenario(Deployment):
             oracle.counts["immediate edits"] += 1
             oracle.forced(announcement.repeats, announcement.gaps)
         elif file._replace(times=former.times) == former and file.start is None:
-            expected = (_OVERDUE_AT, *[_IDLE_PERIOD] * self._has_had_start)
+            may_be_idle = self._has_had_start or self._now() < self._first_period_until
+            expected = (_OVERDUE_AT, *[_IDLE_PERIOD] * may_be_idle)
             for warning in (each for each in reply.get("warnings", ()) if not any(text in each for text in expected)):
                 self.report(f"an edit of the times alone got a warning: {warning}")
         if file.times != former.times:
@@ -181,7 +182,7 @@ class DateScenario(Deployment):
         )
 
     async def do_define(self, unit, times, shape):
-        self._shape = shape
+        self._shape, self._first_period_until = shape, self._now() + timedelta(days=PERIOD_DAYS[unit] + 1)
         following = period_of(unit, self._now().date() + timedelta(days=PERIOD_DAYS[unit] + 2))
         listed_from = following if shape.get("is_listed") else None
         file = File(Times(unit, **times, has_origin=shape["has_origin"], listed_from=listed_from))
@@ -194,7 +195,7 @@ class DateScenario(Deployment):
         self._shape = opening.shape | {"follows_advice": follows_advice}
         files = [Times(opening.unit, **each, has_origin=self._shape["has_origin"]) for each in opening.files]
         self._file, self._previous_times = File(files[-1], start=opening.start), files[-2]
-        self._applied_at = self._now()
+        self._applied_at = self._first_period_until = self._now()
         self.oracle.inherited(files, opening.launches, opening.pages)
         self.oracle.counts[f"inherited {opening.repair}s"] += 1
         self._working.cancel()

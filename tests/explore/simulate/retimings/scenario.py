@@ -52,8 +52,10 @@ class RetimingScenario(Deployment):
         if is_immediate:
             self.oracle.counts["immediate edits"] += 1
             self.oracle.forced(announcement.repeats, announcement.gaps)
-        elif reply.get("warnings") and self._frozen_s is None:
-            self.report(f"an edit of the times alone got a warning: {reply['warnings']}")
+        elif self._frozen_s is None:
+            for warning in reply.get("warnings", ()):
+                if self._hour() > self._first_hour or "gets no run at" not in warning:
+                    self.report(f"an edit of the times alone got a warning: {warning}")
         if self._stored not in {None, self._times} and len(announcement.runs) != 2:
             self.report(f"an apply did not print two runs: {reply}")
         if announcement.runs or is_immediate:

@@ -115,6 +115,82 @@ def test_a_pause_that_has_left_the_period_without_a_run_gets_a_warning(site):
     assert finish(site) == ([6, 33, 57], [])
 
 
+@pytest.mark.parametrize("cause", ["exclusion", "pause", "creation"])
+@pytest.mark.parametrize(
+    ("work", "is_warned"), [({}, True), ({"idempotent": True, "required": False}, False)], ids=["payment", "cache"]
+)
+def test_a_dropped_run_gets_a_warning_whose_advice_brings_it_back(tmp_path, cause, work, is_warned):
+    site, window = Site(tmp_path), {"exclude": ["mon-sun 05:30-06:30"]} if cause == "exclusion" else {}
+    site.advance(4.5 if cause == "creation" else 0)
+    site.deploy(file=[daily(6, **work)])
+    site.advance(5)
+    if cause == "pause":
+        site.cli(f"disable demo/tick --until {at(8)}")
+    reply = site.send(daily(4, **work, **window))
+    assert [at(6) in each for each in reply.get("warnings", ())] == [True] * is_warned
+    assert f"next runs at {at(28)}" in reply["definition_notes"][-1]
+    if is_warned and cause == "pause":
+        site.cli("enable demo/tick")
+    elif is_warned:
+        site.deploy(file=[daily(6)])
+    assert finish(site, 7) == ([6] * is_warned, [])
+
+
+@pytest.mark.parametrize(
+    ("hours", "dropped"),
+    [(["6", "7"], None), (["3", "4"], None), (["3", "6", "4"], 6), (["6,18", "4,17"], 18), (["6", "18", "5"], None)],
+)
+def test_only_a_first_run_that_is_really_dropped_gets_a_warning(tmp_path, hours, dropped):
+    site = Site(tmp_path)
+    site.advance(4.5)
+    for hour in hours:
+        site.advance((site.clock.now_ms - NOW_MS) / HOUR_MS + 0.25)
+        warnings = site.send(daily(hour)).get("warnings", ())
+    assert [at(dropped or 0) in each for each in warnings] == [True] * bool(dropped)
+
+
+def test_a_later_time_may_not_repeat_a_backfilled_first_period(tmp_path):
+    site = Site(tmp_path)
+    site.advance(7)
+    site.deploy(file=[daily(6)])
+    site.cli(f"backfill demo/tick --from {at(6)} --to {at(6)} --force")
+    site.advance(8, work=True)
+    assert f"after {at(9)}" in site.refused(file=[daily(9)], options="--force")
+    assert at(9) in site.send(daily(9), immediately="true")["warnings"][0]
+    assert not site.send(daily(6)).get("warnings")
+    site.advance(9.01)
+    site.deploy(file=[daily(9)])
+    assert finish(site, 34) == ([6, 33], [])
+
+
+@pytest.mark.parametrize("paused", ["tick", "mail"])
+def test_next_and_why_predict_the_runs_after_a_pause_that_ends(tmp_path, paused):
+    site = Site(tmp_path)
+    site.deploy(file=[daily(6, max_runs=2 if paused == "tick" else 3), hourly("mail", after="tick")])
+    site.cli(f"disable demo/{paused} --until {at(30)}")
+    for name in {paused, "mail"}:
+        coming = json.loads(site.cli(f"next demo/{name} -n 3 --json"))
+        assert [each["at"] for each in coming if not each["skipped"]] == [at(30), at(54)]
+        explained = json.loads(site.cli(f"why demo/{name} --from {at(0)} --to {at(80)} --json"))
+        assert [each["what"] == "planned" for each in explained] == [False, True, True]
+    site.advance(6, 30, 31, 54, 55, 78, 79, work=True)
+    assert site.launched["mail"] == [30, 54]
+
+
+@pytest.mark.parametrize("has_repeated", [False, True])
+def test_a_paused_former_time_is_backfilled_without_a_caution_unless_its_day_has_another_edit(tmp_path, has_repeated):
+    site = Site(tmp_path)
+    site.deploy(file=[daily(2 if has_repeated else "3,6")])
+    site.advance(2, 3, 6, 26, work=True)
+    site.deploy(file=[daily("3,6")], options="--immediately")
+    site.advance(27, 29, work=True)
+    site.deploy(file=[daily("1,3,4")])
+    site.cli("disable demo/tick")
+    site.advance(31)
+    site.cli("enable demo/tick")
+    assert ("may have run" in site.cli(f"backfill demo/tick --from {at(30)} --to {at(30)}")) == has_repeated
+
+
 def test_missed_days_keep_their_former_times_for_a_backfill(site):
     site.advance(85)
     site.deploy(file=[daily(16)])
