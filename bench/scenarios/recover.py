@@ -24,7 +24,7 @@ TARGET_RATIO: Final = 3
 SLOTS: Final = 200
 _REASON: Final = "the bank has them all"
 _ANSWERS: Final = (
-    (re.compile(r"\[d,[a-z,]+\] $"), "d"),
+    (re.compile(r"\[d,[a-z,?]+\] $"), "d"),
     (re.compile(r"Type (\d+) to [^\n]*: $"), r"\1"),
     (re.compile(r"\? $"), _REASON),
 )

@@ -31,7 +31,7 @@ from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
 lazy from fencepost.client.application.declared_schedules import declared_entries
 lazy from fencepost.process.code_checks import call_warnings
-lazy from fencepost.process.django_zone import describe_zoneless, find_zoneless
+lazy from fencepost.schedules.django_zone import describe_zoneless, find_zoneless
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 
@@ -108,7 +108,7 @@ def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Ex
     """Send the definitions with their source. The cluster prunes in the same change."""
     options = _source_options(arguments, shell) | {"strict": arguments.strict, "immediately": arguments.immediately}
     preview = api.preview_apply(body, force=arguments.force).with_query(**options)
-    if zoneless := find_zoneless(_decode_definitions(body), arguments.file) if arguments.tasks else None:
+    if arguments.tasks and (zoneless := find_zoneless(_decode_definitions(body), arguments.file, declared_entries())):
         _refuse_new(zoneless, shell.client.read(preview, key).value)
     if arguments.dry_run:
         client = replace(shell.client, allow_stale=False) if arguments.prune else shell.client

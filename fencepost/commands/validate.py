@@ -15,10 +15,11 @@ from fencepost.errors import Exit, InputError
 from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.task import registered
+lazy from fencepost.client.application.declared_schedules import declared_entries
 lazy from fencepost.process.code_checks import check_decorators, code_warnings
 lazy from fencepost.process.definitions import compare_second_import, load_definitions
-lazy from fencepost.process.django_zone import zone_notes
 lazy from fencepost.process.source_notes import source_notes
+lazy from fencepost.schedules.django_zone import zone_notes
 lazy from fencepost.schedules.json_schema import schedule_file_schema
 lazy from fencepost.schedules.validation import NextOccurrence, Report, validate
 
@@ -79,7 +80,7 @@ def validate_files(arguments: Namespace) -> Exit:
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")
-    zones = zone_notes(body, files) if arguments.tasks else []
+    zones = zone_notes(body, files, declared_entries()) if arguments.tasks else []
     for note in (*notes_on_sources(body, arguments.tasks), *zones, *definition_notes):
         warn(f"note: {note}")
     return Exit.DONE

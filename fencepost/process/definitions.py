@@ -15,9 +15,9 @@ from fencepost.models.definitions import ApplyBody, SourceBody
 from fencepost.process.code_checks import checked_tasks, unstable_declarations
 from fencepost.process.dev.loading_process import Loaded, ask_new_process
 from fencepost.process.dev.source_files import imported_folders
-from fencepost.process.django_zone import zone_notes
 from fencepost.process.source_notes import source_notes
 from fencepost.process.task_modules import discover_tasks
+from fencepost.schedules.django_zone import zone_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.errors import Unfit
@@ -90,8 +90,9 @@ def _main() -> None:
             else:
                 paths = [*map(Path, files)]
                 loaded.body = load_definitions(paths, modules, allow_empty=allow_empty)
-                loaded.declared = len(declared_entries())
-                loaded.notes = source_notes(loaded.body, has_modules=True) + zone_notes(loaded.body, paths)
+                declared = declared_entries()
+                loaded.declared = len(declared)
+                loaded.notes = source_notes(loaded.body, has_modules=True) + zone_notes(loaded.body, paths, declared)
         except InputError as error:
             loaded.errors = [*error.lines]
         loaded.folders = imported_folders()

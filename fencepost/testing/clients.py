@@ -33,7 +33,7 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.definitions import Applied
 from fencepost.models.jobs import JobForm
 from fencepost.models.runs import ShowForm
-from fencepost.process.django_zone import zone_notes
+from fencepost.schedules.django_zone import zone_notes
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.task_settings import invalid_setting_notes
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
@@ -146,7 +146,7 @@ class _InMemory[Pool](BaseClient[Pool]):
             body = load_schedule_files([*map(Path, files)], declared)
         except InputError as error:
             raise ValueError("\n".join(error.lines)) from None
-        log_notes(zone_notes(body, [*map(Path, files)]))
+        log_notes(zone_notes(body, [*map(Path, files)], declared))
         body = msgspec.structs.replace(body, sources=msgspec.UNSET)  # a test cannot prune, so it edits by name
         call = api.apply(body, force=force).with_query(source="file" if files else "code")
         return self._operations.with_task_notes(call, self._operations.retrier.change(call, None))

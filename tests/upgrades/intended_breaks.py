@@ -19,6 +19,7 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         r"cli restore --freeze": "no option that has no effect",
     },
     "observed": {
+        **_CAUTION_FACTS,
         r"cli show \S+ --json -> \.schedules\[\]\.catch_up\.window_s": "an export keeps the default window",
         **_KILLED_PROCESSES,
     },
@@ -27,6 +28,10 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
             "no columns of internal counters"
         ),
     },
-    "mcp": {**_KILLED_PROCESSES},
+    "mcp": {
+        **_CAUTION_FACTS,
+        **_KILLED_PROCESSES,
+        r"decisions \{\} -> \.answer\[\]\.advice\.guidance\.": "its commands are in `next_step`, with the same label",
+    },
     "chart": {},
 }

@@ -98,7 +98,8 @@ def test_there_are_examples() -> None:
 
 @pytest.mark.parametrize("heading", FORMS)
 def test_documented_keys_match_the_loader(heading: str) -> None:
-    fields = msgspec.structs.fields(FORMS[heading])
+    # Only a one-off job has a result, and the loader refuses that key.
+    fields = [field for field in msgspec.structs.fields(FORMS[heading]) if field.name != "store_result"]
     alternatives = {"argv", "shell"} if FORMS[heading] is CommandTarget else set()
     assert (
         rows(heading).keys() == {FILE_KEYS.get(field.encode_name, field.encode_name) for field in fields} | alternatives

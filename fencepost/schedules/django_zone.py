@@ -7,19 +7,18 @@ from datetime import timedelta
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.config.toml_file import TomlFile
 from fencepost.models.definitions import ApplyBody, ScheduleBody, TriggerBody
 from fencepost.models.wording import abbreviate
 from fencepost.runner.calendar.cron.expression import split_fields
-from fencepost.schedules.schedule_set import file_source
+from fencepost.schedules.schedule_set import Declared, file_source
 
 
-def find_zoneless(body: ApplyBody, files: Sequence[Path]) -> list[str]:
+def find_zoneless(body: ApplyBody, files: Sequence[Path], declared: Declared) -> list[str]:
     """Return the NAMESPACE/NAME of each such schedule. Only a file or a declaration shows that `timezone` is omitted."""
     if _project_zone() is None:
         return []
-    tables = [table for _, _, table in declared_entries()]
+    tables = [table for _, _, table in declared]
     tables += (table for path in files if file_source(path) for table in TomlFile.read(path).table.get("schedule", ()))
     omitting = {(table.get("namespace"), table.get("name")) for table in tables if "timezone" not in table}
     return [
@@ -37,8 +36,8 @@ def describe_zoneless(names: Sequence[str]) -> str:
     )
 
 
-def zone_notes(body: ApplyBody, files: Sequence[Path]) -> list[str]:
-    return [describe_zoneless(names)] if (names := find_zoneless(body, files)) else []
+def zone_notes(body: ApplyBody, files: Sequence[Path], declared: Declared) -> list[str]:
+    return [describe_zoneless(names)] if (names := find_zoneless(body, files, declared)) else []
 
 
 def _project_zone() -> str | None:
