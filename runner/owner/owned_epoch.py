@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Materialise, PinZone, SetEnabled
+from fencepost.runner.checkpoint.ops.task_setting_ops import StoreTaskSettings
 from fencepost.runner.checkpoint.records import Attempt, Head, Schedule
 from fencepost.runner.checkpoint.tables.runs.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.runs.set_aside import SetAside
@@ -292,6 +293,8 @@ class OwnedEpoch:
                 self.fire_times.invalidate(_changed_schedules(result))
             case AcceptClock() | RewindClock() if not result.again and result.kind == "done":
                 self._on_clock_decision(op, result)
+            case StoreTaskSettings() if result.kind == "done":
+                self.workers.reported_settings.record_write(op)
             case ForgetOperations():
                 has_more = result.detail.get("forgotten") == op.limit
                 self.prune_keys_at_s = self.served.served_s + (

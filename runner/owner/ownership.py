@@ -9,7 +9,7 @@ from fencepost.cluster.ports import MAX_BUSY_S, Clock
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import result_of
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, task_settings
 from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.overload import Backlogs
@@ -147,8 +147,13 @@ class Ownership:
             OutcomeUnknown: the epoch may have advanced, so a retry must start from the barrier.
         """
         await self._node.barrier()
-        head, landed_ms = await self._node.read(
-            lambda db: (queries.head(db), time_jumps.latest_landing_ms(db, MAX_TRUSTED_OUTAGE_MS))
+        head, landed_ms, settings, pools = await self._node.read(
+            lambda db: (
+                queries.head(db),
+                time_jumps.latest_landing_ms(db, MAX_TRUSTED_OUTAGE_MS),
+                task_settings.oldest_first(db),
+                queries.pool_limits(db),
+            )
         )
         version = self._node.cluster_version
         # The barrier raises the version this far. Below it, the owner's plans would not match the state machine's rules.
@@ -171,6 +176,7 @@ class Ownership:
         retention, backlogs = RetentionScan(self._timing.sweep_s), Backlogs(inherited_ms=head.now_ms)
         owned = OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
         owned.prune_keys_at_s = self._timing.sweep_s
+        owned.workers.reported_settings.inherit(settings, pools)
         self._loop.resume_pruning_hold(owned, landed_ms)
         return owned
 

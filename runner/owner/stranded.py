@@ -265,7 +265,7 @@ class StrandedWatch:
         if survey.position is None:
             self._jobs = (self._jobs or _Series()) if survey.has_more_jobs else None
         following = [op for work in found if (op := _follow_edit(db, work, fleet, version)) is not None]
-        required = required_changes(db, found, fleet, served_s) if Feature.REQUIRED_BY_TASK.is_in(version) else ()
+        required = required_changes(db, found, fleet) if Feature.REQUIRED_BY_TASK.is_in(version) else ()
         return [*following, *required]
 
     def expedite(self, served_s: float) -> None:

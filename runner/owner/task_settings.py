@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs.waiting import Waiting
 from fencepost.runner.workers.fleet import Fleet
-from fencepost.runner.workers.reported_settings import REQUIRED, RETENTION_S, IsReported
+from fencepost.runner.workers.reported_settings import REQUIRED, IsReported
 from fencepost.worker.protocol import TaskTarget
 
 
@@ -28,12 +28,10 @@ def newly_required(schedules: Iterable[Schedule], fleet: Fleet) -> Iterator[Requ
             yield RequireByTask(row.schedule_id, row.definition_revision, is_required=True)
 
 
-def required_changes(
-    db: sqlite3.Connection, found: Iterable[Waiting], fleet: Fleet, served_s: float
-) -> Iterator[RequireByTask]:
+def required_changes(db: sqlite3.Connection, found: Iterable[Waiting], fleet: Fleet) -> Iterator[RequireByTask]:
     """Yield an operation for each surveyed schedule whose `required_by_task` is outdated.
 
-    The setting stays while no worker has the task, and while a new owner may have missed a report that still holds.
+    The setting stays while no worker has the task.
     """
     for work in found:
         if work.what != "schedule" or not isinstance(work.target, TaskTarget) or work.declares_required:
@@ -42,6 +40,6 @@ def required_changes(
         is_required = fleet.is_reported(REQUIRED, *scope)
         if is_required == work.is_required_by_task:
             continue
-        is_certain = is_required or (served_s >= RETENTION_S and fleet.task_forms(*scope))
+        is_certain = is_required or fleet.task_forms(*scope)
         if is_certain and (row := queries.schedule_named(db, work.namespace, work.name)) is not None:
             yield RequireByTask(row.schedule_id, row.definition_revision, is_required)

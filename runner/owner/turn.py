@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     RecordRollback,
     SetDeadlines,
 )
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, RewindClock, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise, Overdue, SkipReplaced
 from fencepost.runner.checkpoint.records import AttemptState, Schedule
@@ -180,6 +181,7 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
         owned.attempt_timers = update_timers(owned.attempt_timers, owned.checked_attempts, served_s)
         workers.prune_permit_requests(owned.checked_attempts)
         workers.evict_gone(view.by_worker.keys(), served_s, timing.contact_s)
+    owned.workers.reported_settings.forget_lapsed(owned.served.served_s)
     owned.scan_cursors, owned.delivery_cursor = view.scan_cursors, view.delivery_cursor
     owned.notification_cursors = view.notification_cursors
     owned.next_job_ms, owned.rate_opens_ms = view.jobs.next_ms, view.rate_opens_ms
@@ -460,6 +462,9 @@ def _owner_ops(
         yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS, owned.may_prune)
     if view.forget_permits is not None:
         yield view.forget_permits
+    stores_settings = Feature.STORED_TASK_SETTINGS.is_in(owned.cluster_version)
+    if stores_settings and (write := owned.workers.reported_settings.next_write()) is not None:
+        yield write
     if may_start:
         yield from _claim_ready(batch, view, owned, planned, context, starts_jobs=plans)
     if owned.may_prune:

@@ -24,6 +24,8 @@ from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.task_policy import NOT_REQUIRED
 
 _MAX_LISTED: Final = 5
+_SET_IN_JOB: Final = "set them in the job, or submit it from Python with `fencepost.call`"
+_SET_IN_SCHEDULE: Final = "set them in the schedule, or import the task (`--tasks MODULE`)"
 
 
 class Fleet:
@@ -140,8 +142,8 @@ class Fleet:
         if not missed:
             return None
         return (
-            f"task {call.task} is not imported here, so its settings are ignored: {missed};"
-            " import it (`--tasks MODULE`), or set them yourself"
+            f"task {call.task} is called by name, so these of its settings are ignored: {missed};"
+            f" {_SET_IN_JOB if isinstance(body, JobBody) else _SET_IN_SCHEDULE}"
         )
 
     def _task_defaults(self, task: str, pool: str, namespace: str) -> set[str]:

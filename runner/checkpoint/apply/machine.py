@@ -95,8 +95,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     SkipReplaced,
     WorkStranded,
 )
+from fencepost.runner.checkpoint.ops.task_setting_ops import StoreTaskSettings
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
-from fencepost.runner.checkpoint.tables import queries, schema, schema_upgrade
+from fencepost.runner.checkpoint.tables import queries, schema, schema_upgrade, task_settings
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, OpenAttempts
@@ -418,6 +419,13 @@ def _write_audit_lines(commit: Commit, op: Note) -> OpResult:
     return OpResult("done")
 
 
+def _store_task_settings(commit: Commit, op: StoreTaskSettings) -> OpResult:
+    task_settings.remove(commit.cache.db, op.removed)
+    task_settings.add(commit.cache.db, op.added, commit.revision)
+    commit.mark_changed("task_settings")  # the owner's next turn then follows at once, with any further ones
+    return OpResult("done")
+
+
 _UNKEYED_OPS: Final[Handlers] = {
     ops.Acquire: _acquire,
     Materialise: materialise.materialise,
@@ -428,6 +436,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     SkipReplaced: skip_replaced,
     FollowEdit: follow_edit.follow_edit,
     RouteRun: route_run,
+    StoreTaskSettings: _store_task_settings,
     Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,
     RequireByTask: require_by_task,

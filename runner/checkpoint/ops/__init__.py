@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.ops import (
     management_ops,
     resolution_ops,
     schedule_ops,
+    task_setting_ops,
 )
 
 VERSION: Final = 13
@@ -69,6 +70,7 @@ Op = (
     | attempt_ops.RouteRun
     | attempt_ops.ForgetPermits
     | attempt_ops.RecordRollback
+    | task_setting_ops.StoreTaskSettings
     | management_ops.ForgetOperations
     | management_ops.Note
 )

@@ -239,6 +239,8 @@ class Feature(Enum):
     """A schedule that does not set `required` is required while workers report that its task declares so."""
     TASK_POOLS = 13
     """A Pending run of the default pool moves to the pool that workers report for its task."""
+    STORED_TASK_SETTINGS = 13
+    """The settings that workers report of their tasks are stored, so that they outlast the owner."""
     EXCUSED_POSTPONEMENTS = 13
     """In a job that does not set `attempts`, `RetryLater` uses none for a day."""
     SHIFTED_TRIGGERS = 13

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ForgetPermits, RouteRun, SetDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, Review, SetEnabled
+from fencepost.runner.checkpoint.ops.task_setting_ops import StoreTaskSettings
 from fencepost.runner.schedule_spec import CatchUp, Missed, PoolSpec, Retry, ScheduleSpec
 from fencepost.worker.protocol import Finish
 from fencepost.worker.protocol.targets import CommandTarget, TaskTarget
@@ -21,6 +22,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     RequireByTask: Feature.REQUIRED_BY_TASK,
     (ScheduleSpec, "required_by_task"): Feature.REQUIRED_BY_TASK,
     RouteRun: Feature.TASK_POOLS,
+    StoreTaskSettings: Feature.STORED_TASK_SETTINGS,
     (Retry, "postpones"): Feature.EXCUSED_POSTPONEMENTS,
     (NamedOccurrence, "moved_ms"): Feature.SHIFTED_TRIGGERS,
     (CatchUp, "is_default"): Feature.LATE_STARTS,

@@ -122,6 +122,10 @@ CREATE TABLE open_failures (
 
 _LOST_SUCCESSES: Final = "CREATE TABLE lost_successes (run_id TEXT PRIMARY KEY) STRICT, WITHOUT ROWID"
 
+# `report` is a `TaskSetting` as JSON.
+_TASK_SETTINGS: Final = """
+CREATE TABLE task_settings (report TEXT PRIMARY KEY, revision INTEGER NOT NULL) STRICT, WITHOUT ROWID"""
+
 # See `removed_jobs.py`.
 _REMOVED_JOBS: Final = """
 CREATE TABLE removed_jobs (
@@ -625,6 +629,7 @@ STATEMENTS: Final = (
     _REMOVED_JOBS,
     _USED_IDS,
     _PERIOD_RECORDS,
+    _TASK_SETTINGS,
     *GROUP_STATEMENTS,
     *_INDEXES,
     *TRIGGERS,

@@ -48,3 +48,9 @@ def test_the_limit_holds_while_a_released_run_continues_on_a_lost_worker():
 def test_a_rate_holds(rates, faults):
     steps = sorted([(0, "cluster", 4, *rates), (1, *quick(4)), *faults], key=lambda step: step[0])
     assert counts_of(plan_of(*steps))["full windows"]
+
+
+@pytest.mark.parametrize("faults", [[(3, "failover")], [(3, "backup"), (4, "restore")]], ids=["failover", "restore"])
+def test_work_that_names_no_pool_obeys_that_of_its_task_beside_older_code(faults):
+    cluster, work = (0, "cluster", 4, (2, 20), 1, None, "declared"), [(8, *quick(2)), (8, "trigger", 2)]
+    assert counts_of(plan_of(cluster, (2, "roll_back"), *faults, *work))["full windows"]

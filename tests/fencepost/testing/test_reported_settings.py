@@ -3,7 +3,6 @@
 import pytest
 
 import fencepost
-from fencepost.runner.owner import task_settings
 from fencepost.runner.workers import reported_settings
 from fencepost.worker import task, task_policy
 from fencepost.worker.protocol.task_form import TaskForm
@@ -90,8 +89,7 @@ def test_a_removed_setting_lapses(client, deploy, monkeypatch):
     client.put_schedule("shop/sync", jitter=1, **SYNC)
     client.advance(700)
     assert is_required(client)
-    for module in (reported_settings, task_settings):
-        monkeypatch.setattr(module, "RETENTION_S", 0)
+    monkeypatch.setattr(reported_settings, "RETENTION_S", 0)
     client.advance(3_000)
     assert not is_required(client)
     calls.clear()

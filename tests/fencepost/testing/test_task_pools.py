@@ -113,7 +113,10 @@ def test_a_worker_with_older_code_does_not_escape_the_limit(client, deploy):
 def test_on_unknown_is_not_taken_from_workers(client, deploy):
     deploy(on_unknown="release")
     job = client.submit("mail", **JOB)
-    assert (job.status().on_unknown, ["on_unknown" in each for each in job.warnings]) == ("hold", [True])
+    (warning,) = job.warnings
+    assert (job.status().on_unknown, "on_unknown" in warning, "--tasks" in warning) == ("hold", True, False)
+    job = client.submit("mail", namespace="shop", id="b", on_unknown="release")
+    assert (job.status().on_unknown, job.warnings) == ("release", ())
 
 
 def test_a_report_covers_only_work_that_its_worker_may_run():

@@ -18,6 +18,9 @@ def draw_groups(seed):
     if random.random() < 0.3:
         at_s = random.uniform(1, BUSY_S)
         steps += [(at_s, "backup"), (at_s + 1, *_work(random)), (at_s + 4, "restore"), (at_s + 5, *_work(random))]
+    if random.random() < 0.4:
+        steps[0] += ("declared",)
+        steps.append((random.uniform(1, BUSY_S), "roll_back"))
     actions = (Action(round(at_s, 3), kind, tuple(args)) for at_s, kind, *args in steps)
     return Plan(seed, "groups", actions=tuple(sorted(actions, key=lambda action: action.at_s)))
 

@@ -1,7 +1,9 @@
-"""Runs a group plan on two real workers. All work is in the default pool of one namespace."""
+"""Runs a group plan on two real workers. All work is in one namespace, and names no pool."""
 
 import asyncio
 from itertools import count
+
+from msgspec import UNSET
 
 from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.runner.checkpoint import ops
@@ -9,6 +11,7 @@ from fencepost.runner.checkpoint.ops.results import result_of
 from fencepost.runner.settings import Timing
 from tests.explore.simulate.groups.oracle import Oracle
 from tests.explore.simulate.jobs.deployment import Deployment
+from tests.explore.simulate.jobs.worker_host import WorkerHost
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.scenario import NAMESPACE
 
@@ -55,15 +58,21 @@ class GroupScenario(Deployment):
                 return
         self.report(f"invariant 27: {len(pending)} runs still wait beside free slots")
 
-    async def do_cluster(self, slots, rate, group_limit, group_rate):
+    async def do_cluster(self, slots, rate, group_limit, group_rate, task_pool=None):
+        """With `task_pool`, that pool has the limits. Only the tasks of w1 declare it, as if w2 had older code."""
         self.oracle.rate, self.oracle.group_limit, self.oracle.group_rate = rate, group_limit, group_rate
         per_group = _without_none(limit=group_limit, rate=_rate_text(group_rate))
-        pool = _without_none(name="default", rate=_rate_text(rate), per_group=per_group)
+        pool = _without_none(name=task_pool or "default", rate=_rate_text(rate), per_group=per_group)
         call = {"task": "async", "args": {"token": 0, "script": ["quick"]}}
         schedule = SCHEDULE | {"manual": True, "overlap": "queue_all", "group": "a", "call": call}
         await self._require("apply", {"pools": [pool], "schedules": [schedule]})
-        for name in ("w1", "w2"):
-            self._add_worker(name, slots)
+        self.hosts["w1"] = WorkerHost(self, "w1", slots, task_pool=task_pool or UNSET)
+        self._add_worker("w2", slots)
+
+    def do_roll_back(self):
+        """Leave only code whose tasks declare no pool."""
+        self.hosts["w1"].task_pool = UNSET
+        self.do_kill("w1")
 
     async def do_jobs(self, jobs, group, script, on_unknown):
         """Submit jobs that are pruned at once, long before their permits leave a window."""

@@ -10,6 +10,8 @@ from threading import get_ident
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
+from msgspec import UNSET, structs
+
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.worker import lost_work, task_policy
@@ -124,11 +126,12 @@ class WorkerHost:
         lifetimes: its processes, oldest first.
         release: the application's version in the next process (`Application.tasks`).
         forbids_repeat: its tasks that move money then declare `idempotent=False`.
+        task_pool: the pool that its tasks then declare.
         boots: a process that starts with a higher number can prove that all earlier work has stopped.
     """
 
-    def __init__(self, scenario, name, slots, pools=None):
-        self._pools = pools and frozenset(pools)
+    def __init__(self, scenario, name, slots, pools=None, task_pool=UNSET):
+        self._pools, self.task_pool = pools and frozenset(pools), task_pool
         self._scenario, self._name, self.slots = scenario, name, slots
         self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
         self.lifetimes, self.release = [], "current"
@@ -190,7 +193,7 @@ class WorkerHost:
             randomness=self._random,
             timing=TIMING,
             serves=("task", "webhook"),
-            tasks=[each.form for each in advertised.values()],
+            tasks=[structs.replace(each.form, pool=self.task_pool) for each in advertised.values()],
             host=Host(self._name, f"boot {self.boots}"),
             host_id=self._name,
             code_version=self.release,
