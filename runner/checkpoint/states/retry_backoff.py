@@ -20,6 +20,8 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 
 UNLAUNCHED_DELAY_MS: Final = 1_000
 MAX_UNLAUNCHED_DELAY_MS: Final = 60_000
+MAX_KEPT_TURNS: Final = 3
+"""A rolling restart can take this many attempts in a row. More suggest a broken worker, which must not block a group."""
 
 # These bound the exponents, and so the cost of the arithmetic, without changing a result.
 _MAX_DOUBLINGS: Final = 6  # 64 s is already above the maximum
@@ -59,6 +61,12 @@ def retry_delay_ms(run: Run, attempts: Sequence[Attempt], requested: RequestedDe
     return delay_ms
 
 
+def keeps_turn(run: Run, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a run stays at the front of its group, without a delay, because its attempt never launched."""
+    current = [attempt for attempt in attempts if attempt.n > run.reopened_after]
+    return run.group_name is not None and 0 < _count_unlaunched(current) <= MAX_KEPT_TURNS
+
+
 def _backoff_ms(run: Run, attempts: Sequence[Attempt]) -> int:
     """Return the backoff that follows a run's attempts since its last rerun."""
     if not attempts:
@@ -81,13 +89,13 @@ def _unlaunched_backoff_ms(attempts: Sequence[Attempt]) -> int:
 
     The last attempt must be one of them, or the shift would be negative.
     """
-    unlaunched = 0
-    for attempt in reversed(attempts):
-        if was_launched(attempt):
-            break
-        unlaunched += 1
-    doublings = min(unlaunched - 1, _MAX_DOUBLINGS)
+    doublings = min(_count_unlaunched(attempts) - 1, _MAX_DOUBLINGS)
     return min(UNLAUNCHED_DELAY_MS << doublings, MAX_UNLAUNCHED_DELAY_MS)
+
+
+def _count_unlaunched(attempts: Sequence[Attempt]) -> int:
+    """Count the attempts after the last one that launched."""
+    return next((count for count, each in enumerate(reversed(attempts)) if was_launched(each)), len(attempts))
 
 
 def _policy_backoff_ms(run: Run, attempts: Sequence[Attempt]) -> int:

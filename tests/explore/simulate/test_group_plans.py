@@ -54,3 +54,11 @@ def test_a_rate_holds(rates, faults):
 def test_work_that_names_no_pool_obeys_that_of_its_task_beside_older_code(faults):
     cluster, work = (0, "cluster", 4, (2, 20), 1, None, "declared"), [(8, *quick(2)), (8, "trigger", 2)]
     assert counts_of(plan_of(cluster, (2, "roll_back"), *faults, *work))["full windows"]
+
+
+def test_a_deployment_does_not_reorder_a_group():
+    steps = (0, "cluster", 2, None, 1, None), (1, "forfeit", "w1"), (1, "forfeit", "w2"), (2, *quick(3))
+    with logs_silenced():
+        result = run_plan(plan_of(*steps))
+    launches = result.oracle.launches()
+    assert (result.violations, [each.token for each in launches], launches[0].attempt > 1) == ([], [1, 2, 3], True)

@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL, UNCERTAIN
 from fencepost.runner.checkpoint.states.resolution import is_replaced_by_rerun
 from fencepost.runner.checkpoint.states.retried_error import retried_error
-from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay, retry_delay_ms
+from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay, keeps_turn, retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -277,7 +277,10 @@ def _next_attempt_due_ms(commit: Commit, run: Run, history: RunHistory, requeste
 
     This only delays the attempt. The run state machine has already decided that another one is allowed.
     """
-    retry_ms = commit.now_ms + retry_delay_ms(run, history.attempts, requested)
+    if keeps_turn(run, history.attempts):
+        retry_ms = min(run.not_before_ms, commit.now_ms)
+    else:
+        retry_ms = commit.now_ms + retry_delay_ms(run, history.attempts, requested)
     had_permit = any(attempt.token for attempt in history.attempts)
     if had_permit and commit.has(Feature.DUE_AFTER_REWIND):
         # A permit proves that the run was due. After a clock rewind, its stored due time can be far in the future.

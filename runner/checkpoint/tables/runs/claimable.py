@@ -45,7 +45,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     Lane,
     pending_in,
 )
-from fencepost.runner.checkpoint.tables.schema_groups import GROUP_ORDER, NO_GROUP
+from fencepost.runner.checkpoint.tables.schema_groups import GROUP_ORDER, IN_GROUP_ORDER, NO_GROUP
 from fencepost.worker.protocol.kinds import Kind, kind_of_run
 from fencepost.worker.protocol.task_form import TaskForm
 
@@ -112,9 +112,9 @@ _OF_GROUP: Final = f"""
     SELECT runs.not_before_ms, {GROUP_ORDER}, runs.schedule_id, {NOT_HELD},
         {_MAY_START} AND (runs.beside OR {_HAS_OVERLAP_SLOT}), {_FIELDS}
     FROM {grouped.WAITING} AND {grouped.OF_GROUP}
-    AND (not_before_ms, created_revision, run_id) >= (:start_ms, substr(:start, 1, 16) + 0, substr(:start, 17))
-    AND (not_before_ms, created_revision, run_id) < (:stop_ms, substr(:stop, 1, 16) + 0, substr(:stop, 17))
-    ORDER BY not_before_ms, created_revision, run_id LIMIT :limit"""
+    AND ({IN_GROUP_ORDER}) >= (:start_ms, substr(:start, 1, 16) + 0, rtrim(substr(:start, 17, 36)), substr(:start, 53))
+    AND ({IN_GROUP_ORDER}) < (:stop_ms, substr(:stop, 1, 16) + 0, rtrim(substr(:stop, 17, 36)), substr(:stop, 53))
+    ORDER BY {IN_GROUP_ORDER} LIMIT :limit"""
 
 
 class GroupTurn(Struct, frozen=True, gc=False):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables.runs.set_aside import CHANGED_RUNS, NEXT_OF_CHANGED
-from fencepost.runner.checkpoint.tables.schema_groups import HOLDS_GROUP_SLOT, IN_GROUP_QUEUE
+from fencepost.runner.checkpoint.tables.schema_groups import HOLDS_GROUP_SLOT, IN_GROUP_ORDER, IN_GROUP_QUEUE
 
 GroupKey = tuple[str, str, str]
 """Pool, namespace and name. It is a plain tuple, which the garbage collector stops tracking."""
@@ -25,7 +25,6 @@ KEEPS_A_SLOT: Final = """(released = 0 OR EXISTS (
     AND own.group_name IS NOT NULL AND json_extract(throttle, '$.group_limit') IS NOT NULL))"""
 """SQL: an unfinished attempt occupies a slot. A release frees those of its schedule and pool, but not of its group."""
 _HOLDERS: Final = f"runs INDEXED BY runs_holding_group WHERE {HOLDS_GROUP_SLOT} AND {OF_GROUP}"
-_OLDEST_FIRST: Final = "ORDER BY not_before_ms, created_revision, run_id"
 # The last value makes SQLite seek past a group's whole backlog instead of scanning it.
 _NEXT_GROUP: Final = f"""
     SELECT not_before_ms, pool, namespace, group_name FROM {WAITING}
@@ -79,7 +78,7 @@ def next_due_ms(db: sqlite3.Connection, group: GroupKey, after_ms: int) -> int |
 
 def oldest_waiting(db: sqlite3.Connection, group: GroupKey, limit: int) -> list[str]:
     """Return the IDs of a group's first Pending runs."""
-    query = f"SELECT run_id FROM {WAITING} AND {OF_GROUP} {_OLDEST_FIRST} LIMIT :limit"
+    query = f"SELECT run_id FROM {WAITING} AND {OF_GROUP} ORDER BY {IN_GROUP_ORDER} LIMIT :limit"
     return [run_id for (run_id,) in db.execute(query, {**bound(group), "limit": limit})]
 
 

@@ -142,11 +142,10 @@ async def _submit(
                 job.outcome = Problem(429, "Too Many Requests", detail, "not_done")
             del new[allowed:]
         bounded = principal.namespaces is not None
+        schedule_ids = sorted(voter.new_id() for _ in new)  # a group's jobs start in this order
         ops = (
-            SubmitJob(
-                each.operation, replace(each.spec, schedule_id=voter.new_id()), each.delay_ms, bounded, in_batch=True
-            )
-            for each in new
+            SubmitJob(job.operation, replace(job.spec, schedule_id=schedule_id), job.delay_ms, bounded, in_batch=True)
+            for job, schedule_id in zip(new, schedule_ids, strict=True)
         )
         results = await submit_all(voter, list(map(voter.with_cluster_settings, ops)))
         for job, result in zip(new, results, strict=True):

@@ -69,6 +69,9 @@ class GroupScenario(Deployment):
         self.hosts["w1"] = WorkerHost(self, "w1", slots, task_pool=task_pool or UNSET)
         self._add_worker("w2", slots)
 
+    def do_forfeit(self, worker):
+        self.hosts[worker].drain_at_next_permit()
+
     def do_roll_back(self):
         """Leave only code whose tasks declare no pool."""
         self.hosts["w1"].task_pool = UNSET

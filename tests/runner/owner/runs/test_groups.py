@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.tables.runs import set_aside
 from fencepost.runner.management.api.runs.run_routes import read_waiting_reason
 from fencepost.runner.management.definitions.pool import pool_spec
 from fencepost.runner.owner import group_queues, group_scan
-from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol import Forfeit, TaskTarget, WebhookTarget
 from tests.runner.owner.runs.test_blocked_work import DAY_S, RestingWatch, on_site
 from tests.support.costs import counting
 from tests.support.rows import endpoint
@@ -195,6 +195,26 @@ def test_a_job_that_awaits_a_retry_frees_the_slot_and_returns_when_it_is_due():
         assert elapsed_s() == pytest.approx(due_s, abs=0.01)
 
     on_site(scenario)
+
+
+@pytest.mark.parametrize(("forfeits", "order"), [(1, [0, 1]), (3, [0, 1]), (4, [1, 0])])
+def test_a_job_that_never_launched_keeps_its_turn_but_does_not_block_its_group(forfeits, order):
+    async def scenario(site):
+        await limit(site, pool(limit=1))
+        await site.submit(2, group="a")
+        for _ in range(forfeits):
+            claim = await site.idle.launched(phase="reserved")
+            run_id, attempt = claim.binding.run_id, claim.binding.attempt
+            await site.idle.report(Forfeit(run_id=run_id, attempt=attempt, incarnation="i1", ledger="l1"))
+            site.idle.drop(claim)
+        started = []
+        for _ in range(2):
+            claim = await site.idle.launched()
+            started.append(int(claim.schedule.removeprefix("job:j")))
+            await site.finish(site.idle, [claim])
+        return [each - min(started) for each in started]
+
+    assert on_site(scenario) == order
 
 
 def test_raising_a_limit_frees_the_groups_that_it_blocked():
