@@ -244,6 +244,8 @@ class OwnedEpoch:
             self.scopes.invalidate(unless_known=WorkScope(op.spec.pool, kind_of(op.spec.target), op.spec.namespace))
         elif type(op) in _MAY_CHANGE_SCOPES:
             self.scopes.invalidate()
+        elif type(op) is StoreTaskSettings and result.kind == "done":
+            self.workers.reported_settings.record_write(op)
 
     def on_committed(self, op: Op, result: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
         """Update in-memory state and wake polls after an operation has committed.
@@ -293,8 +295,6 @@ class OwnedEpoch:
                 self.fire_times.invalidate(_changed_schedules(result))
             case AcceptClock() | RewindClock() if not result.again and result.kind == "done":
                 self._on_clock_decision(op, result)
-            case StoreTaskSettings() if result.kind == "done":
-                self.workers.reported_settings.record_write(op)
             case ForgetOperations():
                 has_more = result.detail.get("forgotten") == op.limit
                 self.prune_keys_at_s = self.served.served_s + (
