@@ -4,20 +4,34 @@ import sqlite3
 import urllib.error
 import urllib.request
 from contextlib import closing, contextmanager
+from unittest.mock import patch
 
 import pytest
 
 import fencepost
 from fencepost.config.client_file import load_client
 from fencepost.runner.management.api.routes import ENDPOINTS
+from fencepost.worker import task_policy
 from tests.processes.recovery.test_rollback import trigger, wait_for_state
-from tests.support.processes import STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
+from tests.support.processes import HANG_S, STABLE_OWNER, Cluster, fresh_key, running_cluster, wait_for
 from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.gate]
 
 JOB = command_schedule("pay", f"{RECORD_LAUNCH}; {WAIT_FOR_RELEASE}", every="365d")
+SHOP = """
+import time
+import fencepost
+
+@fencepost.task("sync")
+def sync(n: int) -> int:
+    for text in (f"({n}", ")"):
+        with open("calls", "a") as calls:
+            calls.write(text)
+        time.sleep(0.05)  # an overlapping call would write now
+    return n * n
+"""
 
 
 @contextmanager
@@ -87,6 +101,29 @@ def test_a_worker_of_0_12_gets_no_command_that_it_would_run_wrongly(tmp_path):
         wait_for_state(cluster, plain, "Succeeded")  # the other two were due first
         assert [cluster.json("show", each)["attempts"] for each in newer] == [[], []]
         assert [launches(tmp_path, name).total() for name in settings] == [0, 0, 1]
+
+
+def test_a_worker_of_0_12_obeys_a_groups_limit_and_leaves_jobs_that_store_a_result(tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP)
+    made = Cluster(tmp_path, voters=1).set_timing(poll_s=0.5, **STABLE_OWNER)
+    with (
+        running_cluster(tmp_path, workers=0, made=made) as cluster,
+        fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
+    ):
+        cluster.apply('[[pool]]\nname = "default"\nper_group = { limit = 1 }\n')
+        with patch.dict(task_policy._policies, sync=task_policy.TaskPolicy(store_result=True)):
+            asking = client.submit("sync", args={"n": 9}, namespace="test", id="asks")
+        grouped = {str(n): fencepost.NewJob("sync", {"n": n}) for n in range(4)}
+        jobs = client.submit_many(grouped, namespace="test", group="a")
+        cluster.start("worker", program=release_build("0.12.0"), options=["--tasks", "shop"])
+        assert [job.wait(HANG_S).state for job in jobs.values()] == ["Succeeded"] * 4
+        assert (tmp_path / "calls").read_text() == "(0)(1)(2)(3)"
+        with pytest.raises(fencepost.ResultUnavailable, match="no result"):
+            jobs["0"].result()
+        assert "upgrade Fencepost on worker" in asking.status().cannot_start
+        cluster.kill("worker")
+        cluster.start("worker", options=["--tasks", "shop"])
+        assert asking.result(HANG_S) == 81
 
 
 @pytest.mark.parametrize("release", [pytest.param("0.10.0", marks=pytest.mark.exhaustive), "0.11.0"])
