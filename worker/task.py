@@ -195,6 +195,11 @@ def is_last_attempt(run: Run, delay_ms: int) -> bool | None:
     return run._is_last_attempt  # noqa: SLF001 - hidden from task authors
 
 
+def has_free_postponements(run: Run) -> bool:
+    """Return whether a run's job sets no `attempts`, so that `RetryLater` has limits of its own."""
+    return run._excused_delay_ms is not None  # noqa: SLF001 - hidden from task authors
+
+
 def arguments_of(run: Run) -> Mapping[str, object]:
     """Return the arguments of an attempt's task, as JSON values."""
     return run._arguments  # noqa: SLF001 - hidden from task authors

@@ -837,7 +837,8 @@ components:
           exclusiveMinimum: -86400
           exclusiveMaximum: 86400
         excused_delay_ms:
-          description: the longest delay of a `RetryLater` that would use no attempt. It affects only messages.
+          description: the longest delay of a `RetryLater` that would use no attempt, or negative if its job has
+            used up that right. It affects only messages.
           type: integer
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.

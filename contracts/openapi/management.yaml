@@ -11902,6 +11902,9 @@ components:
         verdict:
           description: 'present if it has finished: `never_launched`, `may_have_run` or `succeeded`.'
           type: string
+        blocks_group:
+          description: present if it is Unknown or Cancelling, and no other work of its group can start.
+          type: boolean
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
         `include_skipped` runs them.

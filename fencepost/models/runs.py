@@ -378,6 +378,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         definition_changed: present if its schedule's target, pool, group, `retry`, `on_unknown` or `idempotent` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
         pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
+        blocks_group: present if it is Unknown or Cancelling, and no other work of its group can start.
         dependants: the schedules that a successful rerun would concern; omitted if there are none.
         still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
         idempotent: the setting that applies to it, if any.
@@ -423,6 +424,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     reasons: tuple[ReasonForm, ...] | UnsetType = UNSET
     awaits_run: str | UnsetType = UNSET
     verdict: str | UnsetType = UNSET
+    blocks_group: bool | UnsetType = UNSET
 
     @property
     def assessment(self) -> Assessment:

@@ -58,7 +58,8 @@ class Claim(Struct, frozen=True):
         utc_offset_s: of the schedule's time zone at `scheduled_for`, if the cluster knows it.
         shifted_to: the time to which `shift` has moved the occurrence, if that differs from `scheduled_for`.
         shifted_offset_s: of the schedule's time zone at `shifted_to`, if the cluster knows it.
-        excused_delay_ms: the longest delay of a `RetryLater` that would use no attempt. It affects only messages.
+        excused_delay_ms: the longest delay of a `RetryLater` that would use no attempt, or negative if its job has
+            used up that right. It affects only messages.
     """
 
     binding: Binding

@@ -16,18 +16,18 @@ EXCUSED_FOR_MS: Final = 86_400_000
 
 
 def excused_delay_ms(retry: Retry, attempt: Attempt, current: Sequence[Attempt]) -> int | None:
-    """Return the longest delay that an attempt may request without counting; None if it always counts.
+    """Return the longest delay that an attempt may request without counting; None if its work has no such right.
 
-    Its claim fixes the answer, so the worker knows it too.
+    It is negative once the limits are used up. Its claim fixes the answer, so the worker knows it too.
 
     Args:
         current: the run's attempts since its last rerun.
     """
     excused = [each for each in current if each.excused]
-    if not retry.postpones or len(excused) >= MAX_EXCUSED:
+    if not retry.postpones:
         return None
     elapsed_ms = attempt.claimed_ms - excused[0].claimed_ms if excused else 0
-    return EXCUSED_FOR_MS - elapsed_ms if elapsed_ms <= EXCUSED_FOR_MS else None
+    return EXCUSED_FOR_MS - elapsed_ms if len(excused) < MAX_EXCUSED else -1
 
 
 def is_excused(retry: Retry, reported: Attempt, current: Sequence[Attempt], delay_ms: int) -> bool:

@@ -37,7 +37,7 @@ def latest_run_form(db: sqlite3.Connection, run: Run | None, now_ms: int) -> Lat
         rerun_withdrawn=was_rerun_withdrawn(db, run),
         is_under_review=is_under_review(attempts, now_ms),
         is_outstanding=is_outstanding(run),
-        blocks_group=_blocks_group(db, run),
+        blocks_group=blocks_group(db, run),
     )
     if not attempts:
         return form
@@ -53,7 +53,8 @@ def latest_run_form(db: sqlite3.Connection, run: Run | None, now_ms: int) -> Lat
     )
 
 
-def _blocks_group(db: sqlite3.Connection, run: Run) -> bool:
+def blocks_group(db: sqlite3.Connection, run: Run) -> bool:
+    """Return whether a run with an unconfirmed stop holds a slot of a group that has no free one."""
     if run.group_name is None or run.state not in {RunState.UNKNOWN, RunState.CANCELLING}:
         return False
     return Throttles.as_stored(db).is_full((run.pool, run.namespace, run.group_name))

@@ -151,6 +151,17 @@ def test_a_value_that_cannot_be_stored_leaves_the_job_succeeded(client, annotati
     assert not isinstance(raised.value, fencepost.NotDone | fencepost.JobUnsuccessful)
 
 
+def test_the_error_for_a_value_of_another_type_names_the_annotation(client):
+    give, _ = returning(Cart | SoldOut, None)
+    with pytest.raises(fencepost.ResultUnavailable, match=r"None .* Cart \| SoldOut"):
+        client.submit(call(give), **JOB).result()
+
+
+def test_without_an_annotation_a_tuple_arrives_as_a_list(client):
+    give, _ = returning(..., (1, 2))
+    assert client.submit(call(give), **JOB).result() == [1, 2]
+
+
 def test_a_value_of_exactly_the_limit_is_stored(client):
     give, _ = returning(str, "x" * (LIMIT - len('""')))
     assert len(client.submit(call(give), **JOB).result()) == LIMIT - 2

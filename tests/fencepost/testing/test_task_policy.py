@@ -156,6 +156,7 @@ def test_without_attempts_retry_later_is_honoured_for_a_day_and_a_bounded_number
     levels = [each.levelname for each in caplog.records if each.name == "fencepost.tasks"]
     assert levels == (["INFO"] * (launches - 1) + ["ERROR"]) * 2
     assert not job.status().outstanding.action.caution
+    assert ("24 hours" in job.status().error) is ("attempts" not in policy.get("retry", {}))
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from fencepost.worker.task import (
     Run,
     arguments_of,
     asks_for_retry,
+    has_free_postponements,
     idempotent_setting,
     is_last_attempt,
     isolated_modules,
@@ -37,6 +38,7 @@ _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _REQUESTS: Final = (RetryLater, BaseExceptionGroup)
 _MAX_LINE: Final = 400
 _MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would slow every isolated start
+_PAST_LIMITS: Final = "; a job may postpone itself 300 times within 24 hours, unless it sets retry.attempts"
 _CONTROLS: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
 _MAX_PARTS: Final = _MAX_LINE // 2
 _NEEDS_MAIN_THREAD: Final = ("only works in main thread", "There is no current event loop in thread")
@@ -168,7 +170,7 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     if called and exit_status(fault) == 0:
         return Result(succeeded=True, evidence="called sys.exit(0)")
     summary = describe_exception(fault)
-    tail = summary.encode()[:_MAX_TAIL_BYTES].decode(errors="ignore")
+    tail = _fitted(summary)
     with suppress(BaseException):
         trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
         tracker = CURRENT_TRACKER.get()
@@ -187,7 +189,9 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     is_retry_later = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
     delay_ms = _requested_delay_ms(members)
     is_last = is_last_attempt(run, delay_ms or 0)
-    if is_retry_later and is_last:
+    if is_retry_later and is_last and has_free_postponements(run):
+        evidence, tail = evidence + _PAST_LIMITS, _fitted(summary + _PAST_LIMITS)
+    elif is_retry_later and is_last:
         evidence += "; no attempts are left"
     postponed = is_retry_later and is_last is False
     result = Result(succeeded=False, evidence=evidence, tail=tail, permanent=permanent, retry_excluded=excluded)
@@ -204,6 +208,10 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     if is_failure and not postponed:
         result = result._replace(logged=_log_exception(fault, run, result, called=called))
     return result
+
+
+def _fitted(tail: str) -> str:
+    return tail.encode()[:_MAX_TAIL_BYTES].decode(errors="ignore")
 
 
 def _format_traceback(fault: BaseException, trace: TracebackType | None, package: str, run: Run) -> str:

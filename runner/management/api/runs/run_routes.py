@@ -95,6 +95,7 @@ from fencepost.runner.management.api.runs import run_output
 from fencepost.runner.management.api.runs.run_reference import resolve_name, resolve_run
 from fencepost.runner.management.api.stored_results import scope_refusal
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
+from fencepost.runner.management.forms.interruptions import blocks_group
 from fencepost.runner.management.forms.lost_work import never_launched
 from fencepost.runner.management.forms.periods import explained_period
 from fencepost.runner.management.forms.resolutions import resolution_form
@@ -308,7 +309,8 @@ def show_run(
     form = run_details(Commit.read_only(db, 0, version), principal, run, events, is_running, waiting)
     item = describe_if_outstanding(db, run, is_running, version)
     queue = next(iter(uncounted_queues(db, queries.attempts(db, run_id)).values()), UNSET)
-    return replace(form, outstanding=with_arguments(db, principal, item) if item else UNSET, pool_queue=queue)
+    outstanding = with_arguments(db, principal, item) if item else UNSET
+    return replace(form, outstanding=outstanding, pool_queue=queue, blocks_group=blocks_group(db, run) or UNSET)
 
 
 def run_details(
@@ -319,7 +321,7 @@ def run_details(
     is_running: IsStillRunning,
     waiting: WaitingForm | None = None,
 ) -> ShowForm:
-    """Return a run's details with these events, but without `outstanding` and `pool_queue`."""
+    """Return a run's details with these events, but without `outstanding`, `pool_queue` and `blocks_group`."""
     db, schedule, stored = commit.cache.db, commit.cache.schedule_of(run), commit.cache.attempts(run.run_id)
     has_evidence = may_read_output(principal, run)
     shown = [event_form(each, (run.namespace, run.schedule), with_evidence=has_evidence) for each in events[:MAX_ROWS]]

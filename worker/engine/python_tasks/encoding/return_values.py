@@ -79,7 +79,7 @@ def encode_result(task: str, value: object) -> Returned:
         if isinstance(encoded, Encoded):
             return _stored_form(encoded, _name_among(member, members))
         problems.append(encoded)
-    raise TypeError(_describe(problems[0]))
+    raise TypeError(_describe(problems[0], value, members))
 
 
 def decode_result(task: str, value: object, type_name: str | None) -> object:
@@ -132,7 +132,7 @@ def _name_among(member: _Member, members: tuple[_Member, ...]) -> str | None:
     return next((name for name in member.names if name not in taken), member.names[-1])
 
 
-def _describe(problem: NoJsonForm | Change | Exception) -> str:
+def _describe(problem: NoJsonForm | Change | Exception, value: object, members: tuple[_Member, ...]) -> str:
     match problem:
         case NoJsonForm(reason):
             return reason
@@ -142,7 +142,9 @@ def _describe(problem: NoJsonForm | Change | Exception) -> str:
                 f"{part} would arrive changed, as {type(received).__name__}; declare its type in the return annotation"
             )
         case _:
-            return f"it does not fit the return annotation: {problem}"
+            returned = "None" if value is None else f"a value of type {type(value).__name__}"
+            annotation = " | ".join(each.names[1] for each in members)
+            return f"{returned} does not fit the return annotation {annotation}: {problem}"
 
 
 def _members_of(task: str) -> tuple[_Member, ...]:
