@@ -27,9 +27,6 @@ MIN_TIMESTAMP_MS: Final = -62_135_596_800_000
 SCHEDULE_PREFIX: Final = "schedule:"
 """Selects a schedule where a one-off job has the same name. It is never stored."""
 
-TEST_CLUSTER_ID: Final = "7e577e57-7e57-7e57-be57-7e577e577e57"
-"""That of the test clients' cluster. Its clock stands still, so its runs are ordered by `numbered_id` instead."""
-
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _HASH_BITS: Final = 74
 
@@ -51,15 +48,7 @@ def run_id(cluster_id: str, schedule_id: str, occurrence: str, at_ms: int) -> st
 def occurrence_hash(cluster_id: str, schedule_id: str, occurrence: str, bits: int = _HASH_BITS) -> int:
     """Return the leading bits of the hash that orders the IDs of runs with the same time."""
     digest = hashlib.sha256(f"{cluster_id}{schedule_id}{occurrence}".encode()).digest()
-    if cluster_id == TEST_CLUSTER_ID:
-        digest = bytes.fromhex(schedule_id[15:18] + schedule_id[20:23]) + digest[:-3]
     return int.from_bytes(digest, "big") >> (256 - bits)
-
-
-def numbered_id(uuid: str, number: int) -> str:
-    """Return a UUIDv7 whose first 26 random bits are replaced with a number below 2**24 (RFC 9562, 6.2)."""
-    digits = f"{number:06x}"
-    return f"{uuid[:15]}{digits[:3]}-8{digits[3:]}{uuid[23:]}"
 
 
 def is_worker_listed(worker: str, names: Container[str]) -> bool:

@@ -5,12 +5,11 @@ import math
 import secrets
 import sqlite3
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import asdict, dataclass
-from functools import cached_property, partial
-from itertools import count
-from typing import Any, Final, NoReturn, override
+from functools import partial
+from typing import Any, Final, NoReturn
 
 from fencepost.client.messages import Request, Response
 from fencepost.cluster.errors import Applied
@@ -24,7 +23,6 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import open_alerts
 from fencepost.runner.checkpoint.tables.deadlines import next_deadline_ms
-from fencepost.runner.ids import TEST_CLUSTER_ID, numbered_id
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.runner.management.api.service import Management
@@ -110,18 +108,6 @@ class MemoryNode:
     resign = mark_corrupt = transfer = replace = copy = relay = fetch = _needs_peers
 
 
-class _OrderedManagement(Management):
-    """Numbers its jobs, so that those of one virtual instant start in order, as they would on a running clock."""
-
-    @cached_property
-    def _numbers(self) -> Iterator[int]:
-        return count()
-
-    @override
-    def new_id(self) -> str:
-        return numbered_id(super().new_id(), next(self._numbers))
-
-
 class MemoryVoter:
     """The real runner, management API and admission API. They make progress only during `run`.
 
@@ -134,7 +120,7 @@ class MemoryVoter:
         self.clock, self.lock = clock, threading.RLock()
         self._randomness = secrets.SystemRandom()
         self._keys: dict[str, str] = {}
-        self._machine = machine = Checkpoint(TEST_CLUSTER_ID)
+        self._machine = machine = Checkpoint(uuid7(clock.now_ms, self._randomness))
         self._node = node = MemoryNode(machine)
         self._runner = runner = Runner(
             node=node,
@@ -148,7 +134,7 @@ class MemoryVoter:
         )
         self.admission = Admission(runner=runner, node=node, memory=machine, clock=clock, urls=(), timing=TIMING)
         bearers = Authenticator([(_OPERATOR, TOKEN.encode()), (WORKER, secrets.token_hex().encode())])
-        self.management = _OrderedManagement(
+        self.management = Management(
             name=NAME,
             node=node,
             memory=machine,

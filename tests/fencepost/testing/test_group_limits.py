@@ -6,9 +6,6 @@ import pytest
 
 import fencepost
 import fencepost.testing
-from fencepost.runner.management.api.service import Management
-from fencepost.testing import memory_voter
-from tests.support.processes import fresh_key
 
 POOL = {"name": "hooks", "rate": "3/m", "per_group": {"limit": 1, "rate": "1/10s"}}
 
@@ -87,10 +84,10 @@ def test_an_invalid_group_is_refused(client, group):
 
 
 @pytest.mark.parametrize("delay", [0, 5])
-@pytest.mark.parametrize(("group", "is_batch"), [("a", True), ("a", False), (None, True), (None, False)])
-def test_the_jobs_of_one_instant_start_in_the_order_given(client, started, group, is_batch, delay):
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_the_jobs_of_one_instant_start_in_the_order_given(client, started, is_batch, delay):
     client.apply({"pools": [{"name": "hooks", "rate": "5/s"}]})
-    names, options = list("qwertyui"), {"namespace": "shop", "pool": "hooks", "group": group, "delay": delay}
+    names, options = list("qwertyui"), {"namespace": "shop", "pool": "hooks", "group": "a", "delay": delay}
     if is_batch:
         client.submit_many({name: fencepost.NewJob("groups.notify", {"group": name}) for name in names}, **options)
     else:
@@ -100,10 +97,8 @@ def test_the_jobs_of_one_instant_start_in_the_order_given(client, started, group
     assert [name for name, _ in started] == names
 
 
-def test_a_batch_keeps_its_order_within_a_group_although_its_ids_are_random(started, monkeypatch, request):
-    monkeypatch.setattr(memory_voter, "_OrderedManagement", Management)
-    monkeypatch.setattr(memory_voter, "TEST_CLUSTER_ID", fresh_key())
-    client, names = request.getfixturevalue("client"), [str(n) for n in range(110, 0, -1)]
+def test_a_batch_keeps_its_order_within_a_group_although_its_ids_are_random(client, started):
+    names = [str(n) for n in range(110, 0, -1)]
     jobs = {name: fencepost.NewJob("groups.notify", {"group": name}, delay=5 * (int(name) < 102)) for name in names}
     client.submit_many(jobs, namespace="shop", group="a")
     client.advance(10)
