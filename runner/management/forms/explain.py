@@ -43,6 +43,8 @@ _REQUIREMENTS: Final = {
 }
 _REBOOTED: Final = "the host has rebooted"
 """How workers word that proof. A report has no field for the kind of its proof."""
+_OUT_OF_MEMORY: Final = "probably ran out of memory"
+"""Likewise, for the cause of a crash."""
 
 
 def explain_uncertainty(run: Run, attempts: Sequence[Attempt], *, will_retry: bool = False) -> list[str]:
@@ -76,7 +78,8 @@ def why_uncertain(run: Run, attempt: Attempt) -> str:
     if any(_REBOOTED in (each.message or "") for each in _proofs_of_stop(attempt)):
         return "its host rebooted, so the job has stopped"
     if _ended_with_its_process(run, attempt):
-        return "its worker crashed"
+        is_out_of_memory = any(_OUT_OF_MEMORY in (each.message or "") for each in reports_of(attempt))
+        return f"its worker crashed, and {_OUT_OF_MEMORY}" if is_out_of_memory else "its worker crashed"
     if _is_proved_stopped(attempt):
         return "the job has stopped without a result"
     alive_note = ", and the job was last reported alive" if attempt.reported_status == ALIVE else ""

@@ -57,7 +57,7 @@ def test_only_a_kill_by_the_kernel_is_named(tmp_path, cgroup):
     def is_named(run_id, state):
         wait_for(state, lambda: made.json("show", run_id)["state"] == state)
         wait_for("the report", lambda: state == "Quiesced" or made.json("show", run_id)["attempts"][0]["evidence"])
-        return "out-of-memory killer" in made.cli("show", run_id).stdout
+        return "probably ran out of memory" in made.cli("show", run_id).stdout
 
     made = Cluster(tmp_path, voters=1).set_timing(**STABLE_OWNER)
     line = (

@@ -1,3 +1,5 @@
+import json
+
 import pytest
 from msgspec.structs import replace
 
@@ -105,6 +107,14 @@ def test_only_an_in_process_task_is_known_to_have_ended_with_its_worker():
     assert "that it started may still be running" in unknown_because(task, [dead])
     for run, doubtful in ((command, dead), (task, attempt)):
         assert "Attempt 1 may still be running" in unknown_because(run, [doubtful])
+
+
+@pytest.mark.parametrize("cause", ["", "; it probably ran out of memory"])
+def test_a_crash_is_explained_by_a_reported_lack_of_memory(cause):
+    run, attempt = unknown()
+    report = [NOW_MS, "lost", f"process 7 exited, which stopped the task{cause}", {"reason": "cannot_tell"}]
+    dead = replace(attempt, reported_status="gone", evidence=json.dumps(report))
+    assert ("out of memory" in unknown_because(replace(run, needs="billing.close"), [dead])) is bool(cause)
 
 
 def test_a_pod_must_be_deleted_before_it_is_attested() -> None:
