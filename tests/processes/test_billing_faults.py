@@ -184,7 +184,9 @@ class Business:
         for job in jobs:
             if job["id"] in paid:
                 self.settle(job, "resolve")
-            elif confirm := re.search(r"`(.* confirm_unpaid .*)`", self.cluster.cli("show", job["run_id"]).stdout):
+            elif confirm := re.search(
+                r"(python \S+ confirm_unpaid [^`']+)", self.cluster.cli("show", job["run_id"]).stdout
+            ):
                 self.project.run(confirm[1])
                 self.steps["confirm_unpaid"] += 1
             else:

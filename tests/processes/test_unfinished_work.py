@@ -110,7 +110,7 @@ def test_it_is_interrupted_and_completes_after_a_rerun(cluster):
 
     assert "ConnectionError: the commit failed" in cluster.cli("show", run_ids["isolated"]).stdout
     shown = " ".join(cluster.cli("show", run_ids["upload"]).stdout.split())
-    assert all(part in shown for part in ("sleep (pid ", "with `wait`"))
+    assert all(part in shown for part in ("sleep (pid ", "make it wait"))
 
     (cluster.folder / "fixed").touch()
     (cluster.folder / "upload.sh").write_text(SCRIPT + "wait\n")

@@ -223,10 +223,11 @@ class Management:
 
         A held read needs no second confirmation: every later committed state was also current during the request.
         """
-        reader, until_s = self.reader(request.principal), self.clock.mono_s() + request.wait_s
+        reader = self.reader(request.principal)
+        until_s = self.clock.mono_s() + request.wait_s if request.wait_s else None
         if not await self.confirm_leadership():
             return None
-        if request.wait_s:
+        if until_s is not None:
             await hold(reader, parsed.awaited_rows, until_s - self.clock.mono_s())
         with naming_hold(self):  # a dry run is refused as its change would be
             return await reader.reply(parsed)
