@@ -112,7 +112,7 @@ def test_each_of_two_starts_makes_its_days_outstanding():
 def test_a_day_that_regained_its_occurrence_is_outstanding_when_a_later_start_leaves_it_out():
     edits = {"hour": 17, "start_in_hours": 60}, {"hour": 17}, {"start_in_hours": 60}
     counts = counts_of(daily(*((-8, "edit", each) for each in edits), hour=5))
-    assert counts["displaced periods: outstanding"] == 5
+    assert counts["displaced periods: outstanding"] == 4  # two days, each at both times
 
 
 def test_a_pruned_chain_that_returns_with_an_earlier_time_pays_its_day():
