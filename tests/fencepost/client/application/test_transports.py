@@ -202,7 +202,9 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     }
     tasks = {"worker", "worker.task", "worker.task_policy", "worker.run_parameter", "worker.unpatched_dates"}
     tasks |= {"worker.task_registrations", "worker.task_warnings", "worker.task_logger", "worker.withheld_secrets"}
-    tasks |= {"worker.errors", "worker.task_annotations"}
+    tasks |= {"worker.errors", "worker.task_annotations", "worker.engine", "worker.engine.python_tasks"}
+    encoding = ("", ".annotated", ".changes", ".return_values", ".values")  # of arguments and results; no engine
+    tasks |= {f"worker.engine.python_tasks.encoding{name}" for name in encoding}
     assert others == {
         "error_digest",
         "errors",
