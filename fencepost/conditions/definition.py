@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -13,6 +13,7 @@ LASTING_S: Final = 300.0
 """Longer than a restart or a deployment."""
 SOON_S: Final = 30.0
 """Long enough for a burst to be counted together."""
+RUN_RECOVER: Final = "Run `fencepost recover` to decide on this work."
 _CONDITION_OF_PROBLEM: Final = {
     "pool_blocked": "unresolved",
     "jobs_interrupted": "outstanding",
@@ -40,47 +41,6 @@ class LateSpan(NamedTuple):
     until_ms: int
 
 
-class Link(NamedTuple):
-    """The words that name a command, and the label and path of the console page that replaces them."""
-
-    text: str
-    label: str
-    path: str
-
-
-class Message(str):  # noqa: SLOT000 -- a subclass of str cannot have slots
-    """The text for a shell, which remembers the parts that it was joined from."""
-
-    parts: tuple[str | Link, ...]
-
-    def __new__(cls, *parts: str | Link) -> Self:
-        flat = tuple(piece for part in parts for piece in parts_of(part))
-        message = super().__new__(cls, "".join(each.text if isinstance(each, Link) else each for each in flat))
-        message.parts = flat
-        return message
-
-
-def parts_of(text: str | Link) -> tuple[str | Link, ...]:
-    return text.parts if isinstance(text, Message) else (text,)
-
-
-def join(sentences: Iterable[str]) -> Message:
-    """Join the sentences that are not empty with spaces, keeping their links."""
-    spaced = [part for each in sentences if each for part in (" ", each)]
-    return Message(*spaced[1:])
-
-
-def show_run(run_id: str | None, label: str = "the run") -> Link:
-    return Link(f"`fencepost show {run_id}`", label, f"runs/{run_id}")
-
-
-def on_cluster_page(command: str, path: str = "cluster") -> Link:
-    return Link(f"with `fencepost {command}`", "on the Cluster page", path)
-
-
-RUN_RECOVER: Final = Message(Link("Run `fencepost recover`", "Open the list", "decisions"), " to decide on this work.")
-
-
 class Finding(Struct, frozen=True, gc=False):
     """One occurrence of a condition.
 
@@ -91,7 +51,7 @@ class Finding(Struct, frozen=True, gc=False):
         subject: identifies it within its type and namespace, and stays the same while it lasts; "" for the cluster.
         problem: the kind of problem, if its condition reports several; see `condition_of`.
         severity: replaces the type's.
-        next_step: replaces the type's; "" if `cause` already includes one. Like `detail`, it may be a `Message`.
+        next_step: replaces the type's; "" if `cause` already includes one.
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
         names: the work, hosts or workers that its page names, unless that is the subject. The ending repeats them.
         count: the runs, jobs or schedules that it stands for.
@@ -229,7 +189,7 @@ class Condition(Struct, frozen=True, gc=False):
 
     @property
     def message(self) -> str:
-        return join((self.cause, self.next_step))
+        return f"{self.cause} {self.next_step}".rstrip()
 
     def form(self) -> ConditionForm:
         return ConditionForm(
@@ -239,7 +199,7 @@ class Condition(Struct, frozen=True, gc=False):
             subject=self.finding.subject or None,
             count=self.finding.count,
             cause=self.cause,
-            next_step=str(self.next_step or self.type.next_step),
+            next_step=self.next_step or self.type.next_step,
             is_symptom=self.is_symptom,
             key=str(self.key._replace(name=self.name)),
             caused_by=None if self.caused_by is None else str(public_key(self.caused_by)),

@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Final
 
 from fencepost.conditions import health, late, outstanding
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message, show_run
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
 from fencepost.models.status.cluster import StatusForm, TroubledForm
 from fencepost.models.status.conditions import ConditionKey, FailingTaskForm, RetryingForm, UnsuccessfulJobsForm
@@ -26,7 +26,6 @@ _SCHEDULE_PROBLEMS: Final[dict[str | None, str]] = {
     "behind": "is falling behind",
 }
 """Any other problem is told by how its run ended."""
-_SEE_SCHEDULES: Final = Message("See ", Link("`fencepost schedules`", "the list", "schedules?only=troubled"), ".")
 
 catalog: Final = Catalog()
 
@@ -46,7 +45,7 @@ def _failing(status: StatusForm) -> Iterator[Finding]:
     yield from (of_schedule(each, status) for each in status.troubled)
     if "troubled" in status.truncated:
         cause = f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy."
-        yield Finding(cause, "*", problem=SCHEDULE, next_step=_SEE_SCHEDULES)
+        yield Finding(cause, "*", problem=SCHEDULE, next_step="See `fencepost schedules`.")
     has_more_failing = "failing_tasks" in status.truncated
     if status.unlisted_jobs or has_more_failing:
         yield Finding(
@@ -125,7 +124,7 @@ def _of_retries(work: RetryingForm, status: StatusForm) -> Finding:
         work.namespace,
         problem=RETRIES,
         severity="warning" if work.keeps_failing else "info",
-        next_step=Message("See ", show_run(work.run_id), "."),
+        next_step=f"See `fencepost show {work.run_id}`.",
         count=work.count,
         explained_by=[*health.halts(status), ConditionKey("no_workers")] if work.keeps_failing else (),
         run_id=work.run_id,
@@ -146,13 +145,13 @@ def of_schedule(schedule: TroubledForm, status: StatusForm) -> Finding:
         causes = [*late.keys_of(namespace, name), *causes]
     if schedule.is_outstanding:
         causes = [outstanding.key_of(namespace, name), *causes]
-    why = Link(f"`fencepost why {schedule.name}`", "its page", f"schedules/{schedule.name}")
+    command = f"show {schedule.run_id}" if schedule.run_id else f"why {schedule.name}"
     return Finding(
         _describe_schedule(schedule),
         schedule.task or name,
         namespace,
         problem=SCHEDULE,
-        next_step=Message("See ", show_run(schedule.run_id) if schedule.run_id else why, "."),
+        next_step=f"See `fencepost {command}`.",
         explained_by=[ConditionKey("notification", namespace, name), *causes],
         detail=f"{describe_doubt(schedule)} Last success: {schedule.last_success or 'none recorded'}.".lstrip(),
         run_id=schedule.run_id,

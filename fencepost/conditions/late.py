@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Final
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.run_text import count_work
 from fencepost.manual import cite
 from fencepost.models.outstanding.late import LateGroupForm
@@ -41,7 +41,7 @@ def _late(status: StatusForm) -> Iterator[Finding]:
             f" {subject} waits for {group.waits_for}.",
             group.name,
             group.namespace,
-            next_step=Message("See ", show_run(group.run_id), ".") if group.run_id else "",
+            next_step=f"See `fencepost show {group.run_id}`." if group.run_id else "",
             count=group.count,
             explained_by=_causes(group, status),
             run_id=group.run_id,

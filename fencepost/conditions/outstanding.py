@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from fencepost.conditions import health, restored
-from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding, Link, Message
+from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
 from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import OutstandingGroupForm
@@ -13,7 +13,6 @@ from fencepost.models.status.conditions import ConditionKey, ContradictedForm, U
 from fencepost.models.status.latest_run import LatestRunForm
 
 NAME: Final = "outstanding"
-_SEE_LIST: Final = Message("See ", Link("`fencepost runs --outstanding`", "the list", "runs?outstanding=true"), ".")
 _WITHOUT_REQUIREMENT: Final[dict[str | None, str]] = {
     "earlier_definition": "Work is outstanding after an edit of its schedule: {}.",
     **dict.fromkeys((PERIOD_HELD, UPSTREAM_SETTLED), "Work is outstanding after a skip under `once`: {}."),
@@ -61,7 +60,7 @@ def of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Finding
         f"{cause} {_describe_latest(group, run)}",
         group.name,
         group.namespace,
-        next_step=_SEE_LIST,
+        next_step="See `fencepost runs --outstanding`.",
         label=f"{group.namespace}/{group.name} ({number})",
         count=group.count,
         explained_by=_causes(group, status),

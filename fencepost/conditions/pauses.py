@@ -5,13 +5,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Link, Message
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import PausedForm
 from fencepost.models.wording import abbreviate
-
-_PAUSED: Final = "schedules?only=disabled"
-_ENABLE: Final = Link("with `fencepost enable NS/NAME`", "a paused schedule", _PAUSED)
 
 catalog: Final = Catalog()
 
@@ -22,7 +19,7 @@ catalog: Final = Catalog()
     subject="schedule",
     cause="A schedule has been paused for over a day, without an end. It has `expect`, or it or a schedule that runs"
     " after it is required. Work that is required only by default pages once, when an occurrence has passed.",
-    next_step=Message("Resume ", _ENABLE, ", or set an end with `fencepost disable NS/NAME --until TIME`."),
+    next_step="Resume with `fencepost enable NS/NAME`, or set an end with `fencepost disable NS/NAME --until TIME`.",
     notify_after_s=SOON_S,
 )
 def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
@@ -41,18 +38,14 @@ def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
     "info",
     subject="schedule",
     cause="Any other schedule has been paused for over a day, without an end.",
-    next_step=Message("Resume ", _ENABLE, "."),
+    next_step="Resume with `fencepost enable NS/NAME`.",
     notify_after_s=None,
 )
 def _paused_schedules(status: StatusForm) -> Iterator[Finding]:
     others = (each for each in status.paused if not each.has_expect and not each.stops)
     yield from (_paused_finding("Paused for over a day: {}.", each) for each in others)
     if "paused" in status.truncated:
-        yield Finding(
-            f"More than these {len(status.paused)} are paused.",
-            "*",
-            next_step=Message("See ", Link("`fencepost schedules`", "the paused schedules", _PAUSED), "."),
-        )
+        yield Finding(f"More than these {len(status.paused)} are paused.", "*", next_step="See `fencepost schedules`.")
 
 
 def _paused_finding(cause: str, paused: PausedForm) -> Finding:

@@ -6,7 +6,7 @@ from math import inf
 from typing import Final
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
 from fencepost.models.min_version import LOWEST_RUNNING_VERSION
 from fencepost.models.status.cluster import StatusForm
@@ -44,7 +44,7 @@ def _no_owner(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="cluster",
     cause="An operator froze the cluster.",
-    next_step=Message("Resume ", on_cluster_page("unfreeze", "cluster#freeze"), "."),
+    next_step="Resume with `fencepost unfreeze`.",
     notify_after_s=_HOUR_S,
 )
 def _frozen(status: StatusForm) -> Iterator[Finding]:

@@ -6,7 +6,7 @@ from functools import cache, partial
 from typing import Final
 
 from fencepost.conditions import health, unconfirmed
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, show_run
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
 from fencepost.models.status.cluster import StatusForm, StrandedForm
 from fencepost.models.status.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
@@ -154,7 +154,7 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
             + unconfirmed.describe_blocked((), each.pools, status),
             each.task,
             each.namespace,
-            next_step=Message(show_run(each.run_id, "The run"), _STUCK_LINE),
+            next_step=f"`fencepost show {each.run_id}`{_STUCK_LINE}",
             count=each.attempts,
             run_id=each.run_id,
             size=each.attempts,
@@ -175,7 +175,7 @@ def _leftover_work(status: StatusForm) -> Iterator[Finding]:
             f"Task {each.task} in {each.namespace} has {plural(each.runs, 'run')} with leftover work: {each.says}.",
             each.task,
             each.namespace,
-            next_step=Message("If the work never finishes, restart the worker that ", show_run(each.run_id), " names."),
+            next_step=f"If the work never finishes, restart the worker that `fencepost show {each.run_id}` names.",
             count=each.runs,
             run_id=each.run_id,
         )

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import SOON_S, Catalog, Finding, Message, on_cluster_page, show_run
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
 from fencepost.models.status.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
@@ -182,13 +182,8 @@ def _worker_failing(status: StatusForm) -> Iterator[Finding]:
                 f"{worker.name} fails {each.namespace}/{each.work}, which other workers complete:"
                 f" {plural(each.failed, 'run')} in a row.",
                 worker.host or worker.name,
-                next_step=Message(
-                    "See ",
-                    show_run(each.run_id),
-                    ", and give it no more work ",
-                    on_cluster_page(f"drain {worker.name}"),
-                    ".",
-                ),
+                next_step=f"See `fencepost show {each.run_id}`, and give it no more work with"
+                f" `fencepost drain {worker.name}`.",
                 count=each.failed,
             )
 
@@ -224,7 +219,7 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
                 continue  # `stranded` gives the same fix, with counts
             fix = _unseen_hint(status) or f"To serve the pool, {SERVE_POOL_HINT}."
         elif drained:
-            fix = Message(f"Drained: {abbreviate(drained)}. Resume ", on_cluster_page(f"undrain {drained[0]}"), ".")
+            fix = f"Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."
         causes = health.worker_faults(pool, status)
         if not drained:  # otherwise it is their cause, so that all namespaces share one alert
             unserved = (each for each in status.stranded or () if (each.cause, each.subject) == ("pool", pool))

@@ -106,6 +106,8 @@ def _translate(words: list[str]) -> str | Link | None:
         link = Link(f"runs/{subject}", "the run’s page")
     elif _SCHEDULE.fullmatch(subject):
         link = Link(f"schedules/{subject}", f"the page of {subject}")
+    elif subject == "NS/NAME":
+        link = Link("schedules", "the schedule’s page")
     else:
         link = Link(f"runs?{query}", "the Runs page")
     span = "".join(f" {name} {options[name]}" for name in ("period", "from", "to", "until") if name in options)

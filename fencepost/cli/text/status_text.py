@@ -8,7 +8,7 @@ from msgspec import UNSET
 from fencepost.cli.output import Bad, ByDestination, Dated, Good, Page, Part, ShellCommand, Table, Warn
 from fencepost.client.formatting import cell, format_slots, format_worker_scope
 from fencepost.conditions import failing, find_conditions, health
-from fencepost.conditions.definition import RUN_RECOVER, Condition, join
+from fencepost.conditions.definition import RUN_RECOVER, Condition
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.pages import PageContents
 from fencepost.manual import cite
@@ -173,7 +173,7 @@ def _describe_incidents(incidents: Sequence[Incident]) -> Iterator[Part]:
     undecided = [each for each in incidents if each.awaits_decision]
     for incident in incidents:
         contents, style = incident.contents, Warn if incident.is_information else Bad
-        text = join((contents.summary, "" if incident.awaits_decision else contents.next_step))
+        text = contents.summary if incident.awaits_decision else f"{contents.summary} {contents.next_step}".rstrip()
         if incident.at is not None:
             yield Dated(incident.at, style(text))
         else:

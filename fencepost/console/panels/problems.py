@@ -7,10 +7,11 @@ from urllib.parse import urlencode
 
 from fencepost.client.formatting import plural
 from fencepost.conditions import failing, outstanding, restored, unconfirmed, voters, workers
-from fencepost.conditions.definition import Condition, Link, join, parts_of
+from fencepost.conditions.definition import Condition
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.titles import title_of
 from fencepost.console.times import parse_time
+from fencepost.console.wording import Link, reword
 
 MAX_ROWS_PER_TYPE: Final = 10
 """Further causes share a row, so that they cannot push another type off the screen."""
@@ -70,11 +71,11 @@ class Problem(Incident):
         return min(filter(None, times), key=parse_time) if all(times) else None
 
     @property
-    def message(self) -> Sequence[str | Link]:
+    def message(self) -> str:
         """What is wrong, with the advice."""
         contents = self.contents
         detail = contents.first.finding.detail if contents.first.type.is_failed_work else ""
-        return parts_of(join((contents.summary, detail, contents.next_step)))
+        return " ".join(filter(None, (contents.summary, detail, contents.next_step)))
 
     @property
     def stalled_pools(self) -> set[str]:
@@ -88,7 +89,7 @@ class Problem(Incident):
             return _REVIEW  # whether interrupted work was done comes before running or resolving it
         if len(self.causes) == 1 and (button := _button_for_one(first)) is not None:
             return button
-        links = [Button(part.path, "Details") for part in self.message if isinstance(part, Link)]
+        links = [Button(part.path, "Details") for part in reword(self.message) if isinstance(part, Link)]
         return _BUTTONS.get(first.problem) or next(iter(links), Button("cluster", "Cluster"))
 
 

@@ -80,6 +80,7 @@ def test_no_template_names_a_command():
     ("message", "text", "paths"),
     [
         (f"It failed; see `fencepost show {RUN}`.", "It failed; see the run’s page.", [f"runs/{RUN}"]),
+        ("Resume with `fencepost enable NS/NAME`.", "Resume with Enable on the schedule’s page.", ["schedules"]),
         ("Run `fencepost enable a/b`.", "Use Enable on the page of a/b.", ["schedules/a/b"]),
         (
             "`fencepost runs --outstanding --schedule a/b` lists it",

@@ -66,7 +66,7 @@ async def test_the_advice_of_a_problem_stays_open_through_a_live_update():
         run_id = submit(driver, "order-14", call=TaskTarget("shop.send-receipt")).detail["run_id"]
         driver.finish(run_id, driver.launch(run_id), succeeded=False, reason="raised", exit_code=None)
         await window.wait_for_selector(".figures:has-text('13 jobs')")
-        assert await window.locator("details[open] >> text=Open the list").is_visible()
+        assert await window.locator("details[open] >> text=the list of decisions").is_visible()
 
 
 @pytest.mark.host

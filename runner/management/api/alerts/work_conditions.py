@@ -128,12 +128,6 @@ def _late_since_ms(db: sqlite3.Connection, form: LateGroupForm, finding: Finding
 
 
 def _compact(condition: Condition) -> Condition:
-    """Drop what no page uses, and keep the rest in plain strings and tuples, which the garbage collector ignores."""
-    finding = condition.finding
-    compact = replace(
-        finding,
-        detail=str(finding.detail),
-        next_step=None if finding.next_step is None else str(finding.next_step),
-        explained_by=tuple((name, namespace, subject) for name, namespace, subject in finding.explained_by),
-    )
-    return replace(condition, finding=compact)
+    """Keep its causes in plain tuples, which the garbage collector ignores."""
+    causes = tuple((name, namespace, subject) for name, namespace, subject in condition.finding.explained_by)
+    return replace(condition, finding=replace(condition.finding, explained_by=causes))
