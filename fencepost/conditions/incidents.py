@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.conditions import failing, late, outstanding, restored, unconfirmed
 from fencepost.conditions.definition import Condition
 from fencepost.conditions.pages import PageContents
@@ -48,7 +50,8 @@ class Incident:
         """The symptoms, by type."""
         by_name: dict[str, list[Condition]] = {}
         for each in self.symptoms:
-            by_name.setdefault(each.name, []).append(each)
+            finding = replace(each.finding, cause=each.finding.effect or each.finding.cause)
+            by_name.setdefault(each.name, []).append(replace(each, finding=finding))
         return list(map(_together, by_name.values()))
 
     @property

@@ -1,14 +1,16 @@
 """Words the work of a condition, and how its latest run ended."""
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.interruptions import describe_interruption
 from fencepost.models.status.latest_run import LatestRunForm
+from fencepost.models.wording import plural
 
-_PLAIN_JOB_ID: Final = re.compile(r"[\w-]+([:/][\w-]+)*", re.ASCII)
-"""Callers choose job IDs freely. One that could be an address, a link or markup stays out of messages."""
+_PLAIN_NAME: Final = re.compile(r"[\w-]+([:/][\w-]+)*", re.ASCII)
+"""Callers choose job IDs and groups freely. One that could be an address, a link or markup stays out of messages."""
 _STATES: Final[dict[str | None, str]] = {
     "Failed": "failed",
     "Skipped": "was skipped",
@@ -20,9 +22,17 @@ _STATES: Final[dict[str | None, str]] = {
 
 def count_work(count: int, unit: str, *, has_more: bool = False, job_id: str | None = None) -> str:
     """Return `3 jobs`, or `job ID` if there is only one."""
-    if count == 1 and job_id is not None and _PLAIN_JOB_ID.fullmatch(job_id):
+    if count == 1 and job_id is not None and _PLAIN_NAME.fullmatch(job_id):
         return f"job {job_id}"
     return f"{count:,} or more {unit}s" if has_more else f"{count:,} {unit}{'s' * (count != 1)}"
+
+
+def name_groups(first: Sequence[str], count: int) -> str:
+    """Return `group org-7`, or `9 groups, such as org-7`."""
+    names = [*filter(_PLAIN_NAME.fullmatch, first)]
+    if len(names) == count:
+        return f"group{'s' * (count > 1)} {', '.join(names)}"
+    return plural(count, "group") + (f", such as {', '.join(names)}" if names else "")
 
 
 def describe_end(run: LatestRunForm) -> str:
@@ -36,7 +46,8 @@ def describe_end(run: LatestRunForm) -> str:
         end = describe_interruption(run.stop_cause)
     else:
         end = _STATES.get(run.state, "did not succeed") + _reason_suffix(run)
-    return f"{end}{', and blocks its group' * run.blocks_group}.{withdrawn}"
+    blocks = "" if run.blocked_group is None else f", and blocks {name_groups([run.blocked_group], 1)}"
+    return f"{end}{blocks}.{withdrawn}"
 
 
 def describe_doubt(run: LatestRunForm) -> str:

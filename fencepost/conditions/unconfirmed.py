@@ -5,6 +5,7 @@ from typing import Final
 
 from fencepost.conditions import health, restored
 from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
+from fencepost.conditions.run_text import name_groups
 from fencepost.models.outstanding.late import UnknownGroupForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import ConditionKey, UnresolvedHostForm
@@ -43,7 +44,7 @@ def _of_host(host: UnresolvedHostForm, status: StatusForm) -> Finding:
     if pods := host.worker_pods:
         on_place = f" in {'pod' if len(pods) == 1 else 'pods'} {abbreviate(pods)}{on_place}"
     work = ", ".join(host.work) + (f" and {host.more_work} more" if host.more_work else "")
-    blocked = describe_blocked(host.blocked_schedules, host.pools, status, host.blocked_groups)
+    blocked = describe_blocked(host.blocked_schedules, host.pools, status, host)
     workers = abbreviate([name for name in host.workers if name])
     return Finding(
         f"{plural(host.attempts, 'run')} with an unknown outcome{on_place}{work and f': {work}'}.{blocked}",
@@ -66,7 +67,7 @@ def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
     are_restored = not status.past_timeout and all(host.restored == host.attempts for host in status.unresolved_hosts)
     name, hosts = f"{group.namespace}/{group.name}", health.hosts_of(group.worker, status)
     schedules = [name for host in hosts if name in host.blocked_schedules]
-    blocked = describe_blocked(schedules, [group.pool], status, group.blocked_groups)
+    blocked = describe_blocked(schedules, [group.pool], status, group)
     return Finding(
         f"Required work has an unknown outcome: {{}}.{blocked}",
         group.name,
@@ -85,15 +86,15 @@ def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
 
 
 def describe_blocked(
-    schedules: Sequence[str], pools: Collection[str | None], status: StatusForm, groups: int = 0
+    schedules: Sequence[str],
+    pools: Collection[str | None],
+    status: StatusForm,
+    runs: UnresolvedHostForm | UnknownGroupForm | None = None,
 ) -> str:
-    """Return a sentence, with a leading space, on the work that waits for some runs; or nothing.
-
-    A group's name is a caller's text, so groups are only counted.
-    """
+    """Return a sentence, with a leading space, on the work that waits for some runs; or nothing."""
     blocked = [f"later runs of {', '.join(schedules)}"] if schedules else []
-    if groups:
-        blocked.append(plural(groups, "group"))
+    if runs and runs.blocked_groups:
+        blocked.append(name_groups(runs.group_names, runs.blocked_groups))
     for pool in status.blocked_pools:
         if pool.name in pools:
             share = "" if pool.unresolved >= pool.limit else f"{pool.unresolved} of {pool.limit} slots of "

@@ -45,7 +45,7 @@ def _no_workers(status: StatusForm) -> Iterator[Finding]:
     if status.workers == []:
         yield Finding(
             "No workers are connected, so no job can run.",
-            next_step=_unseen_hint(status),
+            next_step=_unseen_hint(status) or None,
             detail=health.describe_stranded(status.stranded or ()),
             names=abbreviate(health.unseen_workers(status)),
         )
@@ -243,4 +243,6 @@ def _before(at: str, seconds: float) -> str:
 def _unseen_hint(status: StatusForm) -> str:
     """Return a sentence that names the unseen workers; empty if there are none."""
     names = health.unseen_workers(status)
-    return f"Not seen: {abbreviate(names)}; start any that should be running." if names else ""
+    if len(names) == 1:
+        return f"Start worker {names[0]}."
+    return f"Start the workers that should be running: {abbreviate(names)}." if names else ""

@@ -31,19 +31,24 @@ def status(view: StatusForm, recovery_config: str | None = None, *, has_decision
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
     )
     footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
-    short_footer = [f"Last backup: {view.backup or 'none'}. Cluster version: {view.cluster_version}."]
-    is_brief = _has_problem(view)
-    voters: list[Part] = [_voters_table(view), ""]
-    is_routine = is_brief and health.quorum(view).available == len(view.voters)
+    details: list[Part] = ["", _voters_table(view), "", *_workers_section(view), "", *footer]
     return [
         *headline(view, has_decisions=has_decisions),
         *_attestation_section(view, recovery_config),
-        "",
-        ByDestination(terminal=[] if is_routine else voters, pipe=voters),
-        *_workers_section(view, is_brief=is_brief),
-        "",
-        ByDestination(terminal=short_footer if is_brief else footer, pipe=footer),
+        ByDestination(terminal=list(_tables_of_incident(view)) if _has_problem(view) else details, pipe=details),
     ]
+
+
+def _tables_of_incident(view: StatusForm) -> Iterator[Part]:
+    """Yield the details that bear on a problem. They name no next step, because each problem has its own."""
+    if health.quorum(view).available < len(view.voters):
+        yield from ("", _voters_table(view))
+    if view.workers is None:
+        yield from ("", *_workers_section(view))
+    elif view.workers:
+        yield from ("", _workers_table(view))
+        if unseen := health.unseen_workers(view):
+            yield f"Not seen: {abbreviate(unseen)}."
 
 
 def _has_problem(view: StatusForm) -> bool:
@@ -131,14 +136,19 @@ def _voting_cell(voter: VoterForm) -> str | None:
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
 
 
-def _workers_section(view: StatusForm, *, is_brief: bool) -> Iterator[Part]:
-    """Yield the workers table, their scopes and a line about workers that the owner has not seen.
-
-    Instances of one credential beyond `MAX_INSTANCES` are only counted. Without worker data, it yields one note.
-    """
+def _workers_section(view: StatusForm) -> Iterator[Part]:
+    """Yield the workers table, their scopes and a line about workers that the owner has not seen."""
     if view.workers is None:
         yield f"Workers: unknown, because {view.node} cannot reach an owner."
         return
+    yield _workers_table(view)
+    yield from _worker_scopes(view)
+    if unseen := health.unseen_workers(view):
+        fix = f"Start it or, if it is retired, see {cite('docs/operate/hosts.md#remove-a-worker')}"
+        yield f"{abbreviate(unseen)}: stopped, or not seen since {view.owner} took over. {fix}."
+
+
+def _workers_table(view: StatusForm) -> Table:
     rows: list[tuple[str | None, ...]] = []
     for credential, workers in health.workers_by_credential(view).items():
         rows += [
@@ -148,13 +158,9 @@ def _workers_section(view: StatusForm, *, is_brief: bool) -> Iterator[Part]:
         if len(workers) > MAX_INSTANCES:
             rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
-    hidden = ("INCARNATION",) if any(each.drained for each in view.workers) else ("INCARNATION", "DRAINED SINCE")
-    yield Table(headings, rows, empty="No workers.", hidden=hidden)
-    scopes = list(_worker_scopes(view))
-    yield ByDestination(terminal=() if is_brief else scopes, pipe=scopes)
-    if unseen := health.unseen_workers(view):
-        fix = f"Start it or, if it is retired, see {cite('docs/operate/hosts.md#remove-a-worker')}"
-        yield f"{abbreviate(unseen)}: stopped, or not seen since {view.owner} took over. {fix}."
+    is_any_drained = any(each.drained for each in view.workers or ())
+    hidden = ("INCARNATION",) if is_any_drained else ("INCARNATION", "DRAINED SINCE")
+    return Table(headings, rows, empty="No workers.", hidden=hidden)
 
 
 def _worker_scopes(view: StatusForm) -> Iterator[str]:

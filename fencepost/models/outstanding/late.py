@@ -51,6 +51,7 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
         worker: its worker; empty if a restore lost that.
         pool: of that run.
         blocked_groups: how many groups have no free slot, and one that these runs hold.
+        group_names: the first of those.
         is_by_default: they are one-off jobs that are required only by default.
         has_reminders: false if the work is required only by default, and has no `once`.
     """
@@ -63,5 +64,6 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
     worker: str
     pool: str | None = None
     blocked_groups: int = 0
+    group_names: list[str] = []
     is_by_default: bool = False
     has_reminders: bool = True

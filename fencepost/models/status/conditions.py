@@ -205,6 +205,7 @@ class UnresolvedHostForm(Struct, frozen=True):
         restored: how many of `attempts` a restore left without a result.
         blocked_schedules: the first of the schedules in which no later run starts until these are confirmed.
         blocked_groups: how many groups have no free slot, and one that these hold.
+        group_names: the first of those.
     """
 
     host: str | None
@@ -220,6 +221,7 @@ class UnresolvedHostForm(Struct, frozen=True):
     since: str | None = None
     blocked_schedules: list[str] = []
     blocked_groups: int = 0
+    group_names: list[str] = []
 
 
 class PastTimeoutForm(Struct, frozen=True):

@@ -16,7 +16,7 @@ class LatestRunForm(Struct, frozen=True, kw_only=True):
         rerun_withdrawn: its latest rerun was withdrawn before it started.
         is_under_review: it was attested in the last 15 minutes, so notifications wait for the attester.
         is_outstanding: its occurrence is outstanding.
-        blocks_group: its outcome is unknown, and no other work of its group can start until that is confirmed.
+        blocked_group: its group, if its outcome is unknown and no other work of the group can start until that is confirmed.
     """
 
     run_id: str | None = None
@@ -33,4 +33,4 @@ class LatestRunForm(Struct, frozen=True, kw_only=True):
     rerun_withdrawn: bool = False
     is_under_review: bool = False
     is_outstanding: bool = False
-    blocks_group: bool = False
+    blocked_group: str | None = None

@@ -37,7 +37,7 @@ def latest_run_form(db: sqlite3.Connection, run: Run | None, now_ms: int) -> Lat
         rerun_withdrawn=was_rerun_withdrawn(db, run),
         is_under_review=is_under_review(attempts, now_ms),
         is_outstanding=is_outstanding(run),
-        blocks_group=blocks_group(db, run),
+        blocked_group=run.group_name if blocks_group(db, run) else None,
     )
     if not attempts:
         return form

@@ -1,6 +1,10 @@
+import re
+
 import pytest
 
+from fencepost.cli import stdio
 from fencepost.cli.output import plain
+from fencepost.cli.text import status_text
 from fencepost.cli.text.status_text import headline
 from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
@@ -10,6 +14,7 @@ from fencepost.models.status.cluster import SERVE_POOL_HINT, StatusForm
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.notification_text import event_text
 from tests.support.responses import build
+from tests.support.screens import on_terminal
 
 DOWN = {"connected": False, "suffrage": None}
 CATCHING_UP = {"suffrage": "catching_up"}
@@ -212,3 +217,15 @@ def test_a_failure_does_not_hide_that_no_worker_is_connected():
     jobs = {"namespace": "shop", "task": "mail", "outcome": "interrupted", "ended_at": "2026-01-01T00:00:00Z"}
     incidents = group_incidents(find_conditions(status(workers=[], unsuccessful_jobs=[jobs])), 3)
     assert [each.name for each in incidents] == ["no_workers", "outstanding"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "cause", "mentions"),
+    [({"workers": [], "unheard": ["w1"]}, "task", 1), ({"workers": [DRAINED]}, "drained", 3)],
+)
+def test_a_terminal_gives_the_reason_and_the_next_step_of_waiting_work_once(fields, cause, mentions):
+    waiting = STRANDED | {"cause": cause, "pool": "gpu", "says": "REASON", "absent_workers": fields.get("unheard", [])}
+    page = status_text.status(status(stranded=[waiting], waiting_pools=["gpu"], **fields))
+    text = " ".join(on_terminal(80, lambda: stdio.write_stdout(stdio.render_page(page, False))).split())
+    assert ("3 runs in shop" in text, "REASON" in text, "backup" in text) == (True, False, False)
+    assert (len(re.findall("(?i)start (it|worker)|`fencepost", text)), text.count("w1")) == (1, mentions), text

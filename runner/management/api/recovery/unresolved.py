@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -120,7 +121,7 @@ class _Host:
     work: set[str] = field(default_factory=set)
     first_work: list[str] = field(default_factory=list)
     first_blocked: list[str] = field(default_factory=list)
-    blocked_groups: set[GroupKey] = field(default_factory=set)
+    blocked_groups: dict[GroupKey, str] = field(default_factory=dict)
     pods: set[str] = field(default_factory=set)
 
     def add(self, row: _Row) -> None:
@@ -158,6 +159,7 @@ class _Host:
             restored=self.restored,
             blocked_schedules=self.first_blocked,
             blocked_groups=len(self.blocked_groups),
+            group_names=list(islice(self.blocked_groups.values(), MAX_NAMED)),
         )
 
 
@@ -177,7 +179,7 @@ class UnresolvedSearch:
         self._hosts = defaultdict[tuple[str, bool], _Host](_Host)
         self._past_timeout: dict[tuple[str, str], PastTimeoutForm] = {}
         self._required: dict[tuple[str, str], _RequiredGroup] = {}
-        self._groups_by_work = defaultdict[str, set[GroupKey]](set)
+        self._groups_by_work = defaultdict[str, dict[GroupKey, str]](dict)
         self._required_run_ids: set[str] = set()
         self._first_required: list[tuple[str, str]] = []
 
@@ -220,8 +222,8 @@ class UnresolvedSearch:
         is_full = cache(throttles.is_full)
         for host, worker, pool, namespace, name, work in db.execute(_IN_GROUPS, bounds) if throttles.by_pool else ():
             if may_access(self._principal, namespace) and is_full(group := (pool, namespace, name)):
-                self._hosts[host or worker, host is not None].blocked_groups.add(group)
-                self._groups_by_work[work].add(group)
+                self._hosts[host or worker, host is not None].blocked_groups[group] = name
+                self._groups_by_work[work][group] = name
 
     def _add_past_timeout(self, namespace: str, task: str, attempts: int, run_id: str, pools: set[str]) -> None:
         if (known := self._past_timeout.get((namespace, task))) is not None:
@@ -251,7 +253,7 @@ class UnresolvedSearch:
 
     def _required_form(self, key: tuple[str, str]) -> UnknownGroupForm:
         namespace, name = key
-        group = self._required[key]
+        group, blocked = self._required[key], self._groups_by_work.get(f"{namespace}/{name}", {})
         return UnknownGroupForm(
             namespace=namespace,
             name=name,
@@ -260,7 +262,8 @@ class UnresolvedSearch:
             claimed_at=format_timestamp(group.claimed_ms),
             worker=group.worker,
             pool=group.pool,
-            blocked_groups=len(self._groups_by_work.get(f"{namespace}/{name}", ())),
+            blocked_groups=len(blocked),
+            group_names=list(islice(blocked.values(), MAX_NAMED)),
             is_by_default=group.is_by_default,
             has_reminders=group.has_reminders,
         )

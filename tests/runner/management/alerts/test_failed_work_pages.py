@@ -1,6 +1,5 @@
 """Everything that paged about work in 0.12.0 still pages, and its open alert survives an upgrade."""
 
-import re
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -188,10 +187,11 @@ async def test_a_required_job_does_not_end_the_alert_of_an_interrupted_one():
 
 @pytest.mark.parametrize("scope", ["*", "demo"])
 @pytest.mark.parametrize(("on_unknown", "limit"), [("hold", 1), ("release", 1), ("hold", 2)])
-async def test_status_and_the_first_page_say_that_a_lost_job_blocks_its_group(scope, on_unknown, limit):
+@pytest.mark.parametrize(("group", "words"), [("org-7", "group org-7"), ("ann@example.org", "1 group")])
+async def test_status_and_the_first_page_say_that_a_lost_job_blocks_its_group(scope, on_unknown, limit, group, words):
     site = await PagedSite().subscribe(scope)
     await site.post("/v1/apply", {"pools": [{"name": "default", "limit": 9, "per_group": {"limit": limit}}]})
-    (await site.job(group="ann@example.org", on_unknown=on_unknown)).lose()
+    (await site.job(group=group, on_unknown=on_unknown)).lose()
     await site.pages(13)
     for text in (site.texts[0], (await site.cli("status")).out):
-        assert (bool(re.search("blocks (its|1) group", text)), "ann@" in text) == (limit == 1, False)
+        assert (f"blocks {words}" in text, "ann@" in text) == (limit == 1, False)
