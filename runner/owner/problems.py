@@ -208,6 +208,13 @@ def schedule_id_of(problem: str) -> str:
     return problem.partition("/")[2].partition("#")[0]
 
 
+def key_of_task(problem: str) -> ConditionKey | None:
+    """Return the `Condition.key` in a `problem_id`; None for a schedule's problem."""
+    kind, _, rest = problem.partition("#")[0].partition("/")
+    namespace, is_task, task = rest.partition("/")
+    return ConditionKey(kind, namespace, task) if is_task else None
+
+
 def late_problem_id(outstanding: Condition) -> str:
     """Return the `problem_id` that the same schedule or task has when it is late."""
     return f"late/{outstanding.finding.schedule_id or f'{outstanding.finding.namespace}/{outstanding.finding.subject}'}"

@@ -157,8 +157,7 @@ class RuleAlerts:
 
     def _forget_old_pages(self) -> Iterator[Change]:
         for key, sent_ms in list(self.daily_pages_ms.items()):
-            # After a clock rewind, a page can be dated far in the future.
-            if abs(self.check.now_ms - sent_ms) >= REMIND_AFTER_MS:
+            if not is_within_day(sent_ms, self.check.now_ms):
                 del self.daily_pages_ms[key]
             yield []
 
@@ -337,6 +336,11 @@ class RuleAlerts:
         """Return operations that store members of an alert, and notify nobody."""
         batches = batched(members, MEMBERS_PER_OP, strict=False)
         return [replace(op, update=AlertUpdate(batch)) for batch in batches]
+
+
+def is_within_day(sent_ms: int, now_ms: int) -> bool:
+    """After a clock rewind, a page can be dated far in the future."""
+    return abs(now_ms - sent_ms) < REMIND_AFTER_MS
 
 
 def _kind_of_alert(key: ConditionKey, alert: OpenAlert) -> str:
