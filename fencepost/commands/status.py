@@ -11,8 +11,7 @@ from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.text import status_text
 from fencepost.client import api
-from fencepost.conditions import find_conditions, restored
-from fencepost.conditions.definition import Condition
+from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, Failure
 
 
@@ -35,12 +34,8 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
         if status.outstanding and status.workers is not None:  # otherwise the owner has just failed to answer
             with suppress(Failure):
                 result = replace(result, json=result.json | {"unfinished": shell.client.read(api.unfinished()).json})
-        if status.workers is not None and not arguments.json and not _reports_decisions(conditions):
+        reports_decisions = any(each.finding.awaits_decision for each in conditions)
+        if status.workers is not None and not arguments.json and not reports_decisions:
             with suppress(Failure):
                 has_decisions = bool(shell.client.read(api.decisions(limit=1, brief=True)).value)
-    page = partial(status_text.status, recovery_config=shell.recovery_config(), has_decisions=has_decisions)
-    return shell.show(arguments, result, page)
-
-
-def _reports_decisions(conditions: list[Condition]) -> bool:
-    return any(each.finding.awaits_decision or each.problem == restored.PROBLEM for each in conditions)
+    return shell.show(arguments, result, partial(status_text.status, has_decisions=has_decisions))

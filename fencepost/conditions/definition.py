@@ -74,7 +74,6 @@ class Finding(Struct, frozen=True, gc=False):
         awaits_decision: `fencepost recover` asks about it, which is then its next step.
         pages_daily: it pages at most once in 24 hours, also if it ends and returns.
         pages_once: its open alert gets no reminder.
-        is_restored: the findings about a restore count all of its runs too.
     """
 
     cause: str
@@ -100,7 +99,6 @@ class Finding(Struct, frozen=True, gc=False):
     upstream: str | None = None
     was_late: LateSpan | None = None
     since_ms: int | None = None
-    is_restored: bool = False
     at: str | None = None
     since: str | None = None
     awaits_decision: bool = False

@@ -8,7 +8,7 @@ from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
 from fencepost.models.status.cluster import StatusForm, TroubledForm
-from fencepost.models.status.conditions import ConditionKey, FailingTaskForm, RetryingForm, UnsuccessfulJobsForm
+from fencepost.models.status.conditions import ConditionKey, RetryingForm, UnsuccessfulJobsForm
 from fencepost.models.status.latest_run import LatestRunForm
 from fencepost.models.wording import plural
 
@@ -46,7 +46,7 @@ def _failing(status: StatusForm) -> Iterator[Finding]:
     if "troubled" in status.truncated:
         cause = f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy."
         yield Finding(cause, "*", problem=SCHEDULE, next_step="See `fencepost schedules`.")
-    has_more_failing = "failing_tasks" in status.truncated
+    has_more_failing = "mass_failures" in status.truncated
     if status.unlisted_jobs or has_more_failing:
         yield Finding(
             f"More tasks have failed jobs than are listed.{_count_unlisted(status)}",
@@ -68,25 +68,16 @@ def failing_jobs(status: StatusForm) -> Iterator[Finding]:
     for each in status.unsuccessful_jobs:
         if each.outcome != "interrupted":
             by_task.setdefault((each.namespace, each.task), []).append(each)
-    for task in status.failing_tasks:
-        yield _of_jobs(by_task.pop((task.namespace, task.task), [_unlisted_jobs(task)]), task, status)
     for jobs in by_task.values():
-        if not all(each.is_outstanding for each in jobs):
-            yield _of_jobs(jobs, None, status)
+        if jobs[0].is_mass_failure or not all(each.is_outstanding for each in jobs):
+            yield _of_jobs(jobs, status)
     yield from (_of_retries(each, status) for each in status.retrying)
 
 
-def _unlisted_jobs(task: FailingTaskForm) -> UnsuccessfulJobsForm:
-    """Stand in for jobs that were rerun or pruned while the status was read."""
-    return UnsuccessfulJobsForm(
-        namespace=task.namespace, task=task.task, outcome="failed", count=task.failed, run_id=task.run_id
-    )
-
-
-def _of_jobs(jobs: list[UnsuccessfulJobsForm], mass: FailingTaskForm | None, status: StatusForm) -> Finding:
-    """Report a task's failed and expired jobs, of which the latest come first. They page only if `mass` is set."""
+def _of_jobs(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Finding:
+    """Report a task's failed and expired jobs, of which the latest come first."""
     latest, count = jobs[0], sum(each.count for each in jobs)
-    namespace, task, relapse = latest.namespace, latest.task, mass.since if mass else None
+    namespace, task, relapse = latest.namespace, latest.task, latest.relapsed_at
     number = count_work(count, "job", has_more=any(each.has_more for each in jobs))
     work = task.replace(":", " ", 1) if ":" in task else f"task {task}"
     outcomes = " or ".join(sorted((each.outcome for each in jobs), reverse=True))
@@ -99,7 +90,7 @@ def _of_jobs(jobs: list[UnsuccessfulJobsForm], mass: FailingTaskForm | None, sta
         task,
         namespace,
         problem=JOBS,
-        severity="critical" if mass else "info",
+        severity="critical" if latest.is_mass_failure else "info",
         count=count,
         explained_by=causes + _failing_worker(latest.worker, namespace, task, status),
         detail=f"Last success: {latest.last_success or 'none recorded'}.",
@@ -160,7 +151,6 @@ def of_schedule(schedule: TroubledForm, status: StatusForm) -> Finding:
         schedule_id=schedule.schedule_id,
         may_heal=schedule.may_heal,
         names=schedule.name,
-        is_restored=schedule.is_restored,
         at=schedule.ended_at,
         since=schedule.since,
         awaits_decision=_awaits_decision(schedule),

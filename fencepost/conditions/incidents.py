@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.conditions import failing, late, outstanding, restored, unconfirmed
+from fencepost.conditions import failing, late, outstanding, unconfirmed
 from fencepost.conditions.definition import Condition
 from fencepost.conditions.pages import PageContents
 from fencepost.models.status.conditions import ConditionKey
@@ -71,8 +71,6 @@ def _together(conditions: Iterable[Condition]) -> PageContents:
 
 def group_incidents(conditions: Sequence[Condition], max_per_type: int) -> list[Incident]:
     """List each run under one incident. The oldest causes of a kind beyond `max_per_type` share one."""
-    if any(each.problem == restored.PROBLEM for each in conditions):
-        conditions = [each for each in conditions if not each.finding.is_restored]
     conditions = _without_counted_failures(conditions)
     # Schedules of one task share a key. If any of them is unexplained, the key stands for that one.
     by_key = {each.key: each for each in sorted(conditions, key=lambda each: not each.is_symptom)}

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from fencepost.conditions import health, restored
+from fencepost.conditions import health
 from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
 from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
@@ -32,8 +32,8 @@ def key_of(namespace: str, name: str) -> ConditionKey:
     "critical",
     subject="schedule, or a one-off job's task or `endpoint:NAME`; for a resolution, its run, or schedule and time",
     cause="Work *needs a decision*, and nothing retries it. It is required work that did not succeed, another one-off"
-    " job that was interrupted in the last 24 hours, or work whose worker has contradicted its resolution. Runs that a"
-    " restore left without a result are a warning. After an attestation, its page waits 15 minutes.",
+    " job that was interrupted in the last 24 hours, or work whose worker has contradicted its resolution. After"
+    " an attestation, its page waits 15 minutes.",
     next_step=RUN_RECOVER,
     notify_after_s=SOON_S,
     is_failed_work=True,
@@ -42,7 +42,6 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
     yield from map(_of_contradiction, status.contradicted)
     yield from (of_required_work(each, status) for each in status.outstanding_groups)
     yield from interrupted_jobs(status)
-    yield from restored.undecided(status)
     if "outstanding_groups" in status.truncated:
         total = sum(status.outstanding_counts.values())
         unlisted = total - sum(each.count for each in status.outstanding_groups)
@@ -108,11 +107,9 @@ def interrupted_jobs(status: StatusForm) -> Iterator[Finding]:
 
 
 def _of_interrupted(jobs: UnsuccessfulJobsForm, status: StatusForm) -> Finding:
-    is_restored = jobs.restored == jobs.count and not jobs.has_more
-    end = "was left without a result by a restore." if is_restored else describe_end(jobs)
     number = count_work(jobs.count, "job", has_more=jobs.has_more, job_id=jobs.job_id)
     return Finding(
-        f"Work needs a decision: {{}}. The latest run {end}",
+        f"Work needs a decision: {{}}. The latest run {describe_end(jobs)}",
         jobs.task,
         jobs.namespace,
         problem="jobs_interrupted",
@@ -127,7 +124,6 @@ def _of_interrupted(jobs: UnsuccessfulJobsForm, status: StatusForm) -> Finding:
         since=jobs.since,
         awaits_decision=True,
         size=jobs.count,
-        is_restored=is_restored,
     )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from fencepost.conditions import health, restored
+from fencepost.conditions import health
 from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
 from fencepost.conditions.run_text import name_groups
 from fencepost.models.outstanding.late import UnknownGroupForm
@@ -28,7 +28,6 @@ catalog: Final = Catalog()
 def _unresolved(status: StatusForm) -> Iterator[Finding]:
     yield from (_of_host(each, status) for each in status.unresolved_hosts)
     yield from (of_required_work(each, status) for each in status.unknown_required)
-    yield from restored.unconfirmed(status)
     for pool in status.blocked_pools:
         if not pool_holders(pool.name, status):  # they are in namespaces that the caller cannot see
             cause = (
@@ -56,15 +55,12 @@ def _of_host(host: UnresolvedHostForm, status: StatusForm) -> Finding:
         began=host.claimed_at,
         at=host.since,
         awaits_decision=True,
-        is_restored=host.restored == host.attempts,
         size=host.attempts,
     )
 
 
 def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
     """Report required work in its namespace too, whose rules do not receive the host's condition."""
-    # A group can span hosts, and can include tasks that are past their timeout, which no host counts.
-    are_restored = not status.past_timeout and all(host.restored == host.attempts for host in status.unresolved_hosts)
     name, hosts = f"{group.namespace}/{group.name}", health.hosts_of(group.worker, status)
     schedules = [name for host in hosts if name in host.blocked_schedules]
     blocked = describe_blocked(schedules, [group.pool], status, group)
@@ -81,7 +77,6 @@ def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
         size=group.count,
         pages_daily=group.is_by_default,
         pages_once=not group.has_reminders,
-        is_restored=are_restored,
     )
 
 

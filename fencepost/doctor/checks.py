@@ -9,7 +9,7 @@ from typing import Final, Literal
 
 from fencepost.client.formatting import plural
 from fencepost.cluster.storage.disk_space import LOW_BYTES
-from fencepost.conditions import TYPES, find_conditions, restored, summarize
+from fencepost.conditions import TYPES, find_conditions, summarize
 from fencepost.conditions.definition import Condition
 from fencepost.conditions.health import Quorum, can_vote, describe_tolerance, with_workers
 from fencepost.config.layout import FOLDER
@@ -470,7 +470,7 @@ def _check_conditions(facts: ClientFacts, seen: set[_ConditionKey], *, strict: b
 
 
 def _fails_check(condition: Condition, *, strict: bool) -> bool:
-    if condition.type.is_failed_work or condition.problem == restored.PROBLEM:
+    if condition.type.is_failed_work:
         # An error that is being retried may pass, and must not fail a deployment.
         return strict and (condition.severity != "info" or condition.finding.awaits_decision)
     return condition.severity == "critical"

@@ -9,10 +9,15 @@ _CAUTION_FACTS = {
     r".*\.reasons(\[\])?\.(before_rewind|duration_s|command|holder)\b": "one verdict, with rows of evidence"
 }
 
+_STATUS_LISTS = {
+    r".*\bstatus\b.*\.(failing_tasks|restored|is_restored)\b": "a status lists failed work once, and searches no restore"
+}
+
 INTENDED_BREAKS: dict[str, dict[str, str]] = {
     "declared": {
         **_CAUTION_FACTS,
         **_KILLED_PROCESSES,
+        **_STATUS_LISTS,
         r".*(/resolve/range 200|\.resolve_range\(\))\.warnings": "no warning that `max_runs` has made needless",
         r"python fencepost\.Resolve(Range|Period)Result(\.|\((5: )?)warnings": "likewise; a period keeps its own",
         r".*/v1/status 200\.unsuccessful_jobs\.needs_single_rerun": "a status works out no advice for each task",
@@ -22,6 +27,7 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         **_CAUTION_FACTS,
         r"cli show \S+ --json -> \.schedules\[\]\.catch_up\.window_s": "an export keeps the default window",
         **_KILLED_PROCESSES,
+        **_STATUS_LISTS,
     },
     "columns": {
         r"(events|show \S+|unknown) -> table (AT, column (09|10)|N, column (08|09|10|11)|SCHEDULE, column (07|08|09|10))": (
@@ -31,6 +37,7 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
     "mcp": {
         **_CAUTION_FACTS,
         **_KILLED_PROCESSES,
+        **_STATUS_LISTS,
         r"decisions \{\} -> \.answer\[\]\.advice\.guidance\.": "its commands are in `next_step`, with the same label",
     },
     "chart": {},

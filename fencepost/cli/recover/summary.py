@@ -132,8 +132,10 @@ def _is_in_scope(session: Session, condition: Condition) -> bool:
 
 
 def describe_restore(session: Session, status: StatusForm) -> Iterator[Part]:
-    restored = status.restored
-    if restored is None or not (restored.unattested or restored.rerunnable or restored.undecided):
+    if status.generation == 1:
+        return
+    restored = session.client.read(api.restored()).value.summary
+    if not (restored.unattested or restored.rerunnable or restored.undecided):
         return
     yield ""
     yield Warn(

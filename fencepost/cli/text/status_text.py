@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from fencepost.cli.output import Bad, ByDestination, Dated, Good, Page, Part, ShellCommand, Table, Warn
+from fencepost.cli.output import Bad, ByDestination, Dated, Good, Page, Part, Table, Warn
 from fencepost.client.formatting import cell, format_slots, format_worker_scope
 from fencepost.conditions import failing, find_conditions, health
 from fencepost.conditions.definition import RUN_RECOVER, Condition
@@ -13,7 +13,6 @@ from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.pages import PageContents
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import BACKUP_GUIDE
-from fencepost.models.recovery.restored import attest_restored_command
 from fencepost.models.status.cluster import StatusForm, VoterForm
 from fencepost.models.wording import abbreviate
 
@@ -24,7 +23,7 @@ MAX_PER_TYPE: Final = 3
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
 
 
-def status(view: StatusForm, recovery_config: str | None = None, *, has_decisions: bool = False) -> Page:
+def status(view: StatusForm, *, has_decisions: bool = False) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
@@ -34,7 +33,6 @@ def status(view: StatusForm, recovery_config: str | None = None, *, has_decision
     details: list[Part] = ["", _voters_table(view), "", *_workers_section(view), "", *footer]
     return [
         *headline(view, has_decisions=has_decisions),
-        *_attestation_section(view, recovery_config),
         ByDestination(terminal=list(_tables_of_incident(view)) if _has_problem(view) else details, pipe=details),
     ]
 
@@ -84,12 +82,6 @@ def headline(view: StatusForm, *, has_decisions: bool = False) -> list[Part]:
     if not _has_problem(view):
         return [summary, Good("No action needed."), listed]
     return [summary, listed]
-
-
-def _attestation_section(view: StatusForm, recovery_config: str | None) -> Iterator[Part]:
-    if view.restored is not None and view.restored.unattested:
-        yield from ("", "Check every worker host, pod and remote job, then preview the restored runs' attestation:")
-        yield ShellCommand(f"  {attest_restored_command(recovery_config)}")
 
 
 def _describe_backup(view: StatusForm) -> str:

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlencode
 
 from fencepost.client.formatting import plural
-from fencepost.conditions import failing, outstanding, restored, unconfirmed, voters, workers
+from fencepost.conditions import failing, outstanding, unconfirmed, voters, workers
 from fencepost.conditions.definition import Condition
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.titles import title_of
@@ -29,7 +29,7 @@ _BUTTONS: Final = {
     **{each.name: Button("cluster", "Cluster") for module in (voters, workers) for each in module.catalog.types},
     **dict.fromkeys(("stranded", "long_wait", "overloaded"), Button("runs?state=Pending", "Waiting runs")),
     **dict.fromkeys(("endpoint", "notification"), Button("deliveries", "Deliveries")),
-    **dict.fromkeys((unconfirmed.NAME, "past_timeout", restored.PROBLEM), Button("unknown", "What to do")),
+    **dict.fromkeys((unconfirmed.NAME, "past_timeout"), Button("unknown", "What to do")),
     "jobs_interrupted": _REVIEW,
     "resolution_contradicted": Button("decisions", "Decide again"),
     outstanding.NAME: Button("runs?outstanding=true", "Run or resolve"),
@@ -41,7 +41,7 @@ _BUTTONS: Final = {
 }
 """By `Condition.problem`."""
 _UNITS: Final = {
-    **dict.fromkeys((unconfirmed.NAME, "past_timeout", "leftover_work", restored.PROBLEM, "worker_failing"), "run"),
+    **dict.fromkeys((unconfirmed.NAME, "past_timeout", "leftover_work", "worker_failing"), "run"),
     **dict.fromkeys((outstanding.NAME, "late", "stranded", "long_wait", failing.RETRIES), "run"),
     **dict.fromkeys((failing.JOBS, "jobs_interrupted"), "job"),
     **dict.fromkeys((failing.SCHEDULE, "calendar_ending"), "schedule"),

@@ -8,11 +8,9 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Name
 from fencepost.models.outstanding.late import LateGroupForm, UnknownGroupForm
 from fencepost.models.outstanding.outstanding_work import OutstandingForm, OutstandingGroupForm
-from fencepost.models.recovery.restored import RestoredForm
 from fencepost.models.status.conditions import (
     ConditionForm,
     ContradictedForm,
-    FailingTaskForm,
     FailingWorkerForm,
     ForgottenIdsForm,
     LeftoverWorkForm,
@@ -166,7 +164,6 @@ class TroubledForm(LatestRunForm, frozen=True, kw_only=True):
         problem: as `by`, but up to date and more exact: also interrupted, recovering, blocked or behind.
         may_heal: notifications wait, because it may soon succeed by itself, or its run has just been attested.
         kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
-        is_restored: the problem is a run that a restore left without a result.
         failures: its runs that failed or were interrupted since its last success, counted up to 100.
         since: when the first of its unsuccessful runs finished.
     """
@@ -182,7 +179,6 @@ class TroubledForm(LatestRunForm, frozen=True, kw_only=True):
     pool: str = ""
     user: str | None = None
     endpoint: str | None = None
-    is_restored: bool = False
     failures: int = 0
     since: str | None = None
 
@@ -365,11 +361,10 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         late: required work that is unfinished after its `required_within`; long lists are truncated.
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
-        failing_tasks: long lists are truncated.
         unsuccessful_jobs: of the first tasks, beginning with those that page.
         unlisted_jobs: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding.
+            `truncated` has `mass_failures` if it leaves out one of those.
         retrying: work that is being retried after an error; long lists are truncated.
-        restored: null unless the cluster has been restored from a backup.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         forgotten_ids: namespaces that have forgotten the IDs of removed jobs early; long lists are truncated.
@@ -425,12 +420,10 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     trouble: str | None
     certificates: dict[str, int]
     unresolved_hosts: list[UnresolvedHostForm] = []
-    restored: RestoredForm | None = None
     contradicted: list[ContradictedForm] = []
     past_timeout: list[PastTimeoutForm] = []
     leftover_work: list[LeftoverWorkForm] = []
     task_helpers: list[TaskHelpersForm] = []
-    failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     unlisted_jobs: int = 0
     retrying: list[RetryingForm] = []

@@ -63,25 +63,6 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
     is_pending: bool = False
 
 
-class FailingTaskForm(Struct, frozen=True):
-    """A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and were neither rerun nor resolved.
-
-    Attributes:
-        task: its name; `endpoint:NAME` for webhook jobs.
-        failed: counted up to 10,000, or to 1,000 if many tasks fail.
-        run_id: the latest of them.
-        error: that run's exception or last line of output; null if there is none or the caller may not read it.
-        since: when it began to fail again after a healthy spell; null if this voter has seen none.
-    """
-
-    namespace: str
-    task: str
-    failed: int
-    run_id: str
-    error: str | None
-    since: str | None = None
-
-
 class UnsuccessfulJobsForm(LatestRunForm, frozen=True, kw_only=True):
     """The one-off jobs of a task that had one outcome in the last 24 hours and were not rerun, and the latest of them.
 
@@ -92,8 +73,9 @@ class UnsuccessfulJobsForm(LatestRunForm, frozen=True, kw_only=True):
         since: when the first of them finished.
         last_success: when a retained job of the task last succeeded.
         is_by_default: the latest is required only by default.
-        restored: how many of `count` a restore left without a result. They may never have started.
         job_id: of the latest.
+        is_mass_failure: so many jobs of the task failed or expired that it pages.
+        relapsed_at: when that began again after a healthy spell; null if this voter has seen none.
     """
 
     namespace: str
@@ -106,8 +88,9 @@ class UnsuccessfulJobsForm(LatestRunForm, frozen=True, kw_only=True):
     since: str | None = None
     last_success: str | None = None
     is_by_default: bool = False
-    restored: int = 0
     job_id: str | None = None
+    is_mass_failure: bool = False
+    relapsed_at: str | None = None
 
 
 class RetryingForm(Struct, frozen=True, kw_only=True):
@@ -202,7 +185,6 @@ class UnresolvedHostForm(Struct, frozen=True):
         more_work: how many others there are.
         worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
         since: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
-        restored: how many of `attempts` a restore left without a result.
         blocked_schedules: the first of the schedules in which no later run starts until these are confirmed.
         blocked_groups: how many groups have no free slot, and one that these hold.
         group_names: the first of those.
@@ -217,7 +199,6 @@ class UnresolvedHostForm(Struct, frozen=True):
     work: list[str] = []
     more_work: int = 0
     worker_pods: list[str] = []
-    restored: int = 0
     since: str | None = None
     blocked_schedules: list[str] = []
     blocked_groups: int = 0

@@ -6,13 +6,16 @@ from typing import Final
 from fencepost.models.facts import Fact
 
 LOST: Final = "lost"
-"""Its worker or host was lost. The other causes are those of `Fact.stop_cause`."""
+"""Its worker or host was lost."""
+RESTORE: Final = "restore"
+"""The other causes are those of `Fact.stop_cause`."""
 _CAUSES: Final[dict[str | None, str]] = {
     "timeout": "was interrupted by its timeout",
     "shutdown": "was interrupted by a shutdown of its worker, host or pod",
     "kill": "was killed by a signal",
     "hook": "was interrupted by an error in a hook, after its task had returned",
     "background": "was interrupted, because it did not wait for its background work",
+    RESTORE: "was left without a result by a restore",
     LOST: "stopped without a result from its worker",
 }
 

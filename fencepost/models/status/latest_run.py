@@ -9,8 +9,8 @@ class LatestRunForm(Struct, frozen=True, kw_only=True):
     Attributes:
         run_id: null if the problem has no run.
         exception: the class that its task raised, without its module.
-        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`; null
-            if that is not known.
+        stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background`, `lost` or
+            `restore`; null if that is not known.
         never_launched: the ledger of its lost worker shows that it never launched.
         failed_later: its last attempt failed, after an earlier one was lost.
         rerun_withdrawn: its latest rerun was withdrawn before it started.

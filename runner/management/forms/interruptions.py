@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.status.conditions import plain_reason
-from fencepost.models.status.interruptions import LOST, reported_stop_cause
+from fencepost.models.status.interruptions import LOST, RESTORE, reported_stop_cause
 from fencepost.models.status.latest_run import LatestRunForm
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import was_attested
@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access.events import fact_of
+from fencepost.runner.checkpoint.tables.recovery.restored import is_restored
 from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
@@ -48,7 +49,7 @@ def latest_run_form(db: sqlite3.Connection, run: Run | None, now_ms: int) -> Lat
         http_status=last.http_status,
         exception=exception_class(last),
         worker=last.worker,
-        stop_cause=_stop_cause(last),
+        stop_cause=_stop_cause(db, last),
         failed_later=run.state is RunState.QUIESCED and last.state is AttemptState.FAILED,
     )
 
@@ -60,9 +61,11 @@ def blocks_group(db: sqlite3.Connection, run: Run) -> bool:
     return Throttles.as_stored(db).is_full((run.pool, run.namespace, run.group_name))
 
 
-def _stop_cause(last: Attempt) -> str | None:
+def _stop_cause(db: sqlite3.Connection, last: Attempt) -> str | None:
     if last.state is not AttemptState.QUIESCED:
         return None
+    if is_restored(db, last.run_id):
+        return RESTORE
     return LOST if was_attested(last) else reported_stop_cause(reports_of(last))
 
 

@@ -135,19 +135,6 @@ class ConditionChecker:
             for attempt in rows.attempts_of(run_id)
         )
 
-    def _is_true_restore(self, condition):
-        """Return whether it reports restored runs, and the rows show one without a result. Healing reruns none."""
-        rows = self._world.checker.rows
-        return "restored run" in condition.cause and any(
-            attempt["reason"] == "restored" or attempt["generation"] < rows.head["generation"]
-            for run_id, run in rows.runs.items()
-            if run["state"] in {"Unknown", "Cancelling", "Quiesced"}
-            for attempt in rows.attempts_of(run_id)
-        )
-
-    def _is_shown_by_rows(self, condition):
-        return self._is_true_retry(condition) or self._is_true_restore(condition)
-
     async def expect_health(self, allowed=frozenset()):
         """Require that every voter reports no other conditions, at the latest after `GRACE_S`.
 
@@ -166,7 +153,7 @@ class ConditionChecker:
                 found |= (
                     {"no status"}
                     if status is None
-                    else {_name_of(each) for each in status.conditions if not self._is_shown_by_rows(each)}
+                    else {_name_of(each) for each in status.conditions if not self._is_true_retry(each)}
                     - allowed
                     - {"upgrading"}
                 )

@@ -149,7 +149,7 @@ def test_healthy_states(fields):
             "node3 has 700 MiB free, but snapshots and backups may need 775 MiB",
         ),
         (
-            {"failing_tasks": [{"namespace": "a", "task": "endpoint:shop", "failed": 2_000, "error": "run `rm -rf`"}]},
+            {"unsuccessful_jobs": [{"namespace": "a", "task": "endpoint:shop", "outcome": "failed", "count": 2_000}]},
             "failing",
             "2,000 jobs of endpoint shop in a failed.",
         ),

@@ -378,12 +378,15 @@ async def test_a_cluster_without_a_rule_for_conditions_gets_a_note(subscribed, w
     assert ('on = ["condition"]' in render_report(client(Probe(outcome="answered", status=200, body=status)))) is warns
 
 
+MASS_FAILURE = {"namespace": "shop", "outcome": "failed", "run_id": "r", "is_mass_failure": True}
+
+
 async def test_a_condition_is_reported_once_although_it_grows_between_two_credentials():
     status = decoded(await cluster()[0].ask("GET", "/v1/status"))
 
     def seeing(**failed):
-        tasks = [{"namespace": "shop", "task": task, "failed": n, "run_id": "r"} for task, n in failed.items()]
-        return client(Probe(outcome="answered", status=200, body=status | {"failing_tasks": tasks}))
+        tasks = [MASS_FAILURE | {"task": task, "count": n} for task, n in failed.items()]
+        return client(Probe(outcome="answered", status=200, body=status | {"unsuccessful_jobs": tasks}))
 
     findings = evaluate([seeing(charge=904), seeing(charge=905, mail=10)])
     assert [each.says.partition(" in ")[0] for each in findings if each.check == "failing"] == [
@@ -397,7 +400,7 @@ async def test_a_condition_is_reported_once_although_it_grows_between_two_creden
 )
 async def test_an_applications_failed_jobs_fail_only_a_strict_check(strict, verdict, summary):
     status = decoded(await cluster()[0].ask("GET", "/v1/status"))
-    status["failing_tasks"] = [{"namespace": "shop", "task": "charge", "failed": 10, "run_id": "r"}]
+    status["unsuccessful_jobs"] = [MASS_FAILURE | {"task": "charge", "count": 10}]
 
     def check(**changes):
         return evaluate([client(Probe(outcome="answered", status=200, body=status | changes))], strict=strict)

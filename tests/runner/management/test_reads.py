@@ -336,9 +336,9 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
         "backup", "overloaded", "stranded", "redirected", "blocked_pools",
         "unresolved", "troubled", "certificates", "rollback", "rollback_reports", "missing", "survey", "conditions",
-        "untracked_pods", "unapplied", "refused_definitions", "in_kubernetes", "restored",
+        "untracked_pods", "unapplied", "refused_definitions", "in_kubernetes",
         "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca", "consoles",
-        "late", "unknown_required", "unpaged_namespaces", "contradicted", "unresolved_hosts", "past_timeout", "leftover_work", "task_helpers", "failing_tasks", "retrying", "failing_workers", "quotas", "notifies_conditions", "checked_at",
+        "late", "unknown_required", "unpaged_namespaces", "contradicted", "unresolved_hosts", "past_timeout", "leftover_work", "task_helpers", "retrying", "failing_workers", "quotas", "notifies_conditions", "checked_at",
         "outstanding", "outstanding_counts", "outstanding_groups", "forgotten_ids", "errors", "unlisted_jobs",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}

@@ -185,8 +185,8 @@ async def test_the_summaries_of_a_restore_stay_within_the_budget(monkeypatch):
         details = decoded(await site.voter.ask("GET", "/v1/restored", principal=RECOVERY))
     meter.assert_within_budget()
     (host,) = status.unresolved_hosts
-    assert status.unresolved == status.restored.unattested == details["summary"]["unattested"] == 1_100
-    assert (host.attempts, host.restored, len(host.work) + host.more_work) == (1_100, 1_100, 1_100)
+    assert status.unresolved == details["summary"]["unattested"] == 1_100
+    assert (host.attempts, len(host.work) + host.more_work) == (1_100, 1_100)
     assert [(each.name, each.unresolved) for each in status.blocked_pools] == [("default", 1_100)]
     assert [each.name for each in status.unknown_required] == [name_of("late", n) for n in range(100)]
     assert "unknown_required" in status.truncated

@@ -7,8 +7,6 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from fencepost.models.status.conditions import JobOutcome
-from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.recovery.restored import IS_RESTORED
 from fencepost.runner.checkpoint.tables.schema import ABANDONED_JOB, FAILED_JOB, HAS_EXPIRED, JOB_TASK
 from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
 
@@ -27,10 +25,6 @@ _FROM: Final[dict[JobOutcome, str]] = {
     "expired": f"{_ABANDONED} = 1 AND {JOB_TASK}",
     "interrupted": f"{_ABANDONED} = 0 AND {JOB_TASK}",
 }
-_RESTORED: Final = (
-    f"SELECT SUM(is_restored) FROM (SELECT {IS_RESTORED} AS is_restored {_FROM['interrupted']} = ?"
-    " AND ended_ms BETWEEN ? AND ? LIMIT ?)"
-)
 
 
 class UnsuccessfulJobs(NamedTuple):
@@ -39,7 +33,6 @@ class UnsuccessfulJobs(NamedTuple):
     Attributes:
         key: NAMESPACE/TASK, or NAMESPACE/endpoint:NAME.
         has_more: counting stopped at `number`.
-        restored: how many of those a restore left without a result.
         first_ms: when the first of them finished.
         run_id: of the latest, which the later fields describe.
     """
@@ -48,7 +41,6 @@ class UnsuccessfulJobs(NamedTuple):
     outcome: JobOutcome
     number: int
     has_more: bool
-    restored: int
     first_ms: int
     run_id: str
     ended_ms: int
@@ -78,13 +70,8 @@ def _count(db: sqlite3.Connection, key: str, outcome: JobOutcome, now_ms: int, l
     ((run_id, ended_ms),) = newest
     in_span = f"SELECT ended_ms {_FROM[outcome]} = ? AND ended_ms BETWEEN ? AND ? LIMIT ?"
     number, first_ms = db.execute(f"SELECT COUNT(*), MIN(ended_ms) FROM ({in_span})", (key, *span_ms, limit)).fetchone()
-    restored = 0
-    if outcome == "interrupted" and queries.head(db).generation > 1:
-        (restored,) = db.execute(_RESTORED, (key, *span_ms, limit)).fetchone()
     (revision,) = db.execute("SELECT outstanding_revision FROM runs WHERE run_id = ?", (run_id,)).fetchone()
-    return UnsuccessfulJobs(
-        key, outcome, number, number == limit, restored, first_ms, run_id, ended_ms, revision is not None
-    )
+    return UnsuccessfulJobs(key, outcome, number, number == limit, first_ms, run_id, ended_ms, revision is not None)
 
 
 def latest(

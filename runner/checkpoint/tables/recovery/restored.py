@@ -31,14 +31,14 @@ A rerun that was withdrawn, cancelled or superseded before it launched does not 
 """
 PREDATES_RESTORE: Final = "attempts.generation < (SELECT generation FROM head)"
 IS_RESTORED: Final = f"(({AWAITS_DECISION}) OR EXISTS ({_HAS_ATTEMPT} AND {ATTESTABLE} AND {PREDATES_RESTORE}))"
-"""SQL: the status counts the run among the restored ones."""
+"""SQL: a restore left the run without a result."""
 
 _IS_REPEATABLE: Final = (
     "runs.idempotent IS 1 AND NOT runs.cancelled AND NOT runs.closed"
     f" AND (SELECT deleted_ms IS NULL AND NOT ({SPEC_NOT_IDEMPOTENT}) FROM schedules WHERE schedule_id = runs.schedule_id)"
 )
 # Most restored runs have only failures and a placeholder whose one line of evidence is its attestation. Loading their
-# attempts would make every status ten times slower.
+# attempts would make the count ten times slower.
 _MAY_HAVE_RESULT: Final = (
     f"lost_result IS NOT NULL OR EXISTS ({_HAS_ATTEMPT} AND attempts.state != 'Failed'"
     " AND (worker != '' OR result IS NOT NULL OR instr(evidence, char(10))))"

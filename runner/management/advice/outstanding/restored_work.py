@@ -40,7 +40,7 @@ class RestoredSearch:
         polled_ids: the runs that workers list as running.
     """
 
-    def __init__(self, principal: Principal, head: Head, polled_ids: Container[str] = ()) -> None:
+    def __init__(self, principal: Principal, head: Head, polled_ids: Container[str]) -> None:
         self.head = head
         self.running: list[str] = []
         self.first_undecided: list[UndecidedRun] = []

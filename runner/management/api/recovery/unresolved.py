@@ -22,7 +22,6 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.recovery import attestable
 from fencepost.runner.checkpoint.tables.recovery.attestable import IN_SLICE, RUN_NAMESPACE
-from fencepost.runner.checkpoint.tables.recovery.restored import PREDATES_RESTORE
 from fencepost.runner.checkpoint.tables.runs.grouped import KEEPS_A_SLOT, GroupKey
 from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.checkpoint.tables.schema import (
@@ -55,7 +54,7 @@ _HOLDING: Final = (
 )
 _BY_HOST: Final = (
     f"SELECT {RUN_NAMESPACE}, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}),"
-    f" group_concat({_BLOCKED}), group_concat(DISTINCT worker_pod), SUM({PREDATES_RESTORE}), MAX(claimed_ms), run_id, {_WORK}"
+    f" group_concat({_BLOCKED}), group_concat(DISTINCT worker_pod), MAX(claimed_ms), run_id, {_WORK}"
     f" {IN_SLICE} AND {KEEPS_A_SLOT} AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
@@ -100,7 +99,6 @@ class _Row(NamedTuple):
     all_work: str
     all_blocked: str | None
     all_pods: str | None
-    restored: int
     claimed_ms: int
     run_id: str
     work: str
@@ -117,7 +115,6 @@ class _Host:
 
     latest: dict[tuple[str, str, str], _Row] = field(default_factory=dict)
     attempts: int = 0
-    restored: int = 0
     work: set[str] = field(default_factory=set)
     first_work: list[str] = field(default_factory=list)
     first_blocked: list[str] = field(default_factory=list)
@@ -129,7 +126,6 @@ class _Host:
         if key not in self.latest or row.claimed_ms > self.latest[key].claimed_ms:
             self.latest[key] = row
         self.attempts += row.attempts
-        self.restored += row.restored
         work = row.all_work.split(",")
         self.work.update(work)
         self.first_work = heapq.nsmallest(MAX_NAMED, {*self.first_work, *work})
@@ -156,7 +152,6 @@ class _Host:
             more_work=len(self.work) - len(work),
             worker_pods=sorted(self.pods),
             since=None if since_ms is None else format_timestamp(since_ms),
-            restored=self.restored,
             blocked_schedules=self.first_blocked,
             blocked_groups=len(self.blocked_groups),
             group_names=list(islice(self.blocked_groups.values(), MAX_NAMED)),

@@ -11,15 +11,16 @@ from msgspec.structs import asdict, replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.common import MAX_LISTED
 from fencepost.models.status.cluster import StatusForm
-from fencepost.models.status.conditions import FailingTaskForm, RetryingForm, UnsuccessfulJobsForm, plain_reason
+from fencepost.models.status.conditions import RetryingForm, UnsuccessfulJobsForm, plain_reason
+from fencepost.models.status.latest_run import LatestRunForm
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import UnsuccessfulJobs
+from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import FAILURES, UnsuccessfulJobs
 from fencepost.runner.checkpoint.tables.slices import Sliced, batches
 from fencepost.runner.checkpoint.tables.status import retrying
-from fencepost.runner.checkpoint.tables.status.failures import FailingTask, Failures, scan_failures
+from fencepost.runner.checkpoint.tables.status.failures import Failures, scan_failures
 from fencepost.runner.ids import format_timestamp, job_id
-from fencepost.runner.management.api.access.permissions import may_access, visible_error, visible_error_of
+from fencepost.runner.management.api.access.permissions import may_access, visible_error_of
 from fencepost.runner.management.forms.interruptions import latest_run_form
 
 REUSE_S_PER_ROW: Final = 0.000_3
@@ -58,7 +59,7 @@ def scan_failing_work(form: StatusForm, failures: Failures, principal: Principal
     rest = tasks[MAX_LISTED:]
     unlisted = [each for key in rest for each in failures.jobs.get(key, ())]
     is_cut = {
-        "failing_tasks": any(key in failures.tasks for key in rest),
+        "mass_failures": any(key in failures.tasks for key in rest),
         "unsuccessful_jobs": bool(unlisted),
         "retrying": len(schedules) > MAX_LISTED or any(key in failures.retried for key in rest),
     }
@@ -73,31 +74,23 @@ def with_tasks(
     db: sqlite3.Connection, form: StatusForm, keys: Iterable[str], failures: Failures, principal: Principal, now_ms: int
 ) -> StatusForm:
     """Add what a search found about some tasks."""
-    failing, jobs, retried = list(form.failing_tasks), list(form.unsuccessful_jobs), list(form.retrying)
+    jobs, retried = list(form.unsuccessful_jobs), list(form.retrying)
     for key in keys:
-        if key in failures.tasks:
-            failing.append(_failing_task_form(db, failures.tasks[key], principal))
-        jobs += filter(None, (_jobs_form(db, each, now_ms) for each in failures.jobs.get(key, ())))
+        jobs += (_jobs_form(db, each, failures, now_ms) for each in failures.jobs.get(key, ()))
         if key in failures.retried:
             group = retrying.group_of_task(key)
             retried += filter(None, [_retrying_form(db, principal, group, keeps_failing=failures.retried[key])])
-    return replace(form, failing_tasks=failing, unsuccessful_jobs=jobs, retrying=retried)
+    return replace(form, unsuccessful_jobs=jobs, retrying=retried)
 
 
-def _failing_task_form(db: sqlite3.Connection, task: FailingTask, principal: Principal) -> FailingTaskForm:
-    run = queries.run(db, task.run_id)
-    error = None if run is None else visible_error(db, principal, run)
-    return FailingTaskForm(task.namespace, task.task, task.failed, task.run_id, error, _timestamp(task.since_ms))
-
-
-def _jobs_form(db: sqlite3.Connection, jobs: UnsuccessfulJobs, now_ms: int) -> UnsuccessfulJobsForm | None:
-    if (run := queries.run(db, jobs.run_id)) is None:  # it was pruned since the search
-        return None
+def _jobs_form(db: sqlite3.Connection, jobs: UnsuccessfulJobs, failures: Failures, now_ms: int) -> UnsuccessfulJobsForm:
+    run = queries.run(db, jobs.run_id)  # it may have been pruned since the search
+    mass = failures.tasks.get(jobs.key) if jobs.outcome in FAILURES else None
     namespace, _, task = jobs.key.partition("/")
     success_ms = retrying.last_success_ms(db, jobs.key, now_ms)
-    latest = replace(latest_run_form(db, run, now_ms), ended_at=format_timestamp(jobs.ended_ms))
+    latest = latest_run_form(db, run, now_ms) if run else LatestRunForm(run_id=jobs.run_id, state="Failed")
     return UnsuccessfulJobsForm(
-        **asdict(latest),
+        **asdict(replace(latest, ended_at=format_timestamp(jobs.ended_ms))),
         namespace=namespace,
         task=task,
         outcome=jobs.outcome,
@@ -105,9 +98,10 @@ def _jobs_form(db: sqlite3.Connection, jobs: UnsuccessfulJobs, now_ms: int) -> U
         has_more=jobs.has_more,
         since=format_timestamp(jobs.first_ms),
         last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
-        is_by_default=queries.schedule_of_record(db, run).spec.is_required_by_default,
-        restored=jobs.restored,
-        job_id=job_id(run.schedule),
+        is_by_default=run is not None and queries.schedule_of_record(db, run).spec.is_required_by_default,
+        job_id=None if run is None else job_id(run.schedule),
+        is_mass_failure=mass is not None,
+        relapsed_at=None if mass is None else _timestamp(mass.since_ms),
     )
 
 

@@ -13,7 +13,6 @@ from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.models.status.cluster import Healthy, NotReady, Ready, StatusForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.slices import Sliced, batches
-from fencepost.runner.management.advice.outstanding.restored_work import RestoredSearch
 from fencepost.runner.management.api.access.permissions import visible_error
 from fencepost.runner.management.api.outstanding import late as late_work
 from fencepost.runner.management.api.parameters import decode_query
@@ -101,18 +100,12 @@ def scan_overview(
     """
     unresolved = unresolved or UnresolvedSearch(principal)
     db = yield
-    head = queries.head(db)
-    now_ms, restored = max(head.now_ms, management.clock.wall_ms()), None
+    now_ms = max(queries.head(db).now_ms, management.clock.wall_ms())
     yield from management.failures.refresh(now_ms, management.clock.mono_s())
     db = yield
-    if head.generation > 1:
-        search = RestoredSearch(principal, queries.head(db))
-        while not search.advance(db):
-            db = yield
-        restored = search.summary(db, now_ms)
     while not unresolved.advance(db):
         db = yield
-    return replace(_read_status(db, management, principal, limit, unresolved), restored=restored)
+    return _read_status(db, management, principal, limit, unresolved)
 
 
 def _read_status(

@@ -19,7 +19,6 @@ from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Sch
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.dependants import required_chains
-from fencepost.runner.checkpoint.tables.recovery import restored
 from fencepost.runner.checkpoint.tables.recovery.time_jumps import BEFORE_NOW
 from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schedules.stalls import SLOWER, SOON_MS, Stall
@@ -190,7 +189,6 @@ class _Review:
         elif run is None and row.slot_run_id is not None:
             run = queries.run(db, row.slot_run_id)
         latest = latest_run_form(db, run, self.now_ms)
-        is_lost = bool(runs) and problem in {"unknown", "interrupted"}
         first_ms = min((each.ended_ms for each in runs if each.ended_ms is not None), default=None)
         return TroubledForm(
             **asdict(
@@ -201,7 +199,6 @@ class _Review:
             task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
             problem=problem,
             may_heal=may_heal or (not is_overdue and latest.is_under_review),
-            is_restored=is_lost and all(restored.is_restored(db, each.run_id) for each in runs),
             schedule_id=row.schedule_id,
             last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             pool=run.pool if run else spec.pool,

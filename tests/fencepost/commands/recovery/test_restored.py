@@ -78,8 +78,8 @@ def runs_in(site, state):
 
 
 async def counted(site):
-    conditions = (await site.get("/v1/status"))["conditions"]
-    return {each["subject"]: each["count"] for each in conditions if "restored run" in each["cause"]}
+    summary = (await site.get("/v1/restored"))["summary"]
+    return {name: summary[name] for name in ("unattested", "rerunnable", "undecided") if summary[name]}
 
 
 def lose(site, run_id):
@@ -107,8 +107,7 @@ async def test_the_printed_commands_repeat_only_idempotent_work_that_is_still_wa
     site.finish(finished, succeeded=True)
     await site.post("/v1/cancel", {"run_id": cancelled})
     assert await counted(site) == {"unattested": 8}
-    for line in ("status", "unknown"):
-        assert "fencepost attest --restored --config" in (await site.cli(line)).out
+    assert "fencepost attest --restored --config" in (await site.cli("unknown")).out
 
     printed = await attest_all(site)
     assert (len(runs_in(site, "Quiesced")), runs_in(site, "Pending")) == (8, set())
@@ -263,18 +262,17 @@ async def test_status_prints_restored_runs_once_and_keeps_the_conditions_that_pa
     site.due(1, "report")
     await submit(site, "mail")
     lose_and_restore(site)
-    with patch("tests.support.required.Shell", partial(Shell, recovery_config=lambda: "/srv/recovery.toml")):
-        assert "\n  fencepost attest --restored --config /srv/recovery.toml " in (await site.cli("status")).out
-    (line,) = await printed_problems(site)
-    assert re.search("3 restored runs.*demo/payout, demo/report", line)
+    assert re.findall("`fencepost [^`]*`", (await site.cli("status")).out).count("`fencepost recover`") == 1
+    (line,) = (line for line in await printed_problems(site) if "unknown outcome" in line)
+    assert re.search("3 runs.*demo/payout, demo/report", line)
     conditions = (await site.get("/v1/status"))["conditions"]
     assert {"unresolved//", "outstanding/demo/pay"} <= {each["key"] for each in conditions if not each["is_pending"]}
 
     await attest_all(site)
-    (other,) = (line for line in await printed_problems(site) if "restored run" not in line)
-    assert "Required work is outstanding" in other
+    problems = await printed_problems(site)
+    assert len([each for each in problems if "by a restore" in each]) == 3, problems
     conditions += (await site.get("/v1/status"))["conditions"]
-    assert not [each for each in conditions if "interrupted" in each["cause"] or "DIR/" in each["next_step"]]
+    assert not [each for each in conditions if "interrupted" in each["cause"]]
 
 
 async def test_status_still_prints_work_that_was_lost_after_the_restore():

@@ -85,7 +85,7 @@ async def test_a_mass_failure_is_one_alert_that_survives_a_failover_and_ends_wit
     assert page["payload"]["summary"] == "Critical: 200 jobs of task mail in demo failed"
     assert (page["payload"]["severity"], page["payload"]["custom_details"]["count"]) == ("critical", 200)
     assert "s3cret" not in str(page) + str(status(one, Principal("vic", "viewer")))
-    assert status(one).failing_tasks[0].error == "OSError: s3cret"
+    assert list(status(one).errors.values()) == ["OSError: s3cret"]
     assert status(one, Principal("other", "operator", frozenset({"other"}))).conditions == []
     two = await fail_over(one, worker)
     assert await serve(worker, 150) == []
