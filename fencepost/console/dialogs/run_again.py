@@ -1,13 +1,9 @@
 """Chooses the dialog that runs past work."""
 
-from collections.abc import Sequence
 from typing import NamedTuple
 
-from fencepost.console.times import parse_time
 from fencepost.models.common import ActionForm
-from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import OutstandingForm
-from fencepost.models.schedules import NOT_SUCCEEDED
 
 
 class RunButton(NamedTuple):
@@ -30,11 +26,6 @@ def run_button(work: OutstandingForm) -> RunButton | None:
         return RunButton(action.verb, "Run the upstream", dialog_fields(action) | {"upstream": "true"})
     label = "Run" if (action.verb, work.state) == ("rerun", "Skipped") else action.verb.capitalize()
     return RunButton(action.verb, label, dialog_fields(action))
-
-
-def upstreams_first(items: Sequence[OutstandingForm]) -> list[OutstandingForm]:
-    """Sort by due time. A dependant follows its upstream, whose rerun or resolution decides what it needs."""
-    return sorted(items, key=lambda each: (parse_time(each.at), each.reason in {NOT_SUCCEEDED, UPSTREAM_SETTLED}))
 
 
 def dialog_fields(action: ActionForm) -> dict[str, str]:

@@ -10,9 +10,9 @@ from typing import Final
 from fencepost.client import api
 from fencepost.client.records import AnyRun, first_due, last_attempt, schedule_of
 from fencepost.conditions import failing, find_conditions
+from fencepost.conditions.definition import Condition
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.dialogs.run_again import upstreams_first
 from fencepost.console.pages.page import PageData
 from fencepost.console.panels.causes import Cause, count_intentional, group_by_cause, is_followed_by
 from fencepost.console.panels.changes import group_changes
@@ -22,20 +22,17 @@ from fencepost.console.panels.output import fetch_failure_lines
 from fencepost.console.panels.problems import fold_conditions
 from fencepost.console.panels.run_chart import load_chart, problem_times
 from fencepost.console.panels.run_rows import is_interrupted, run_rows
-from fencepost.console.panels.tasks import load_tasks
-from fencepost.console.undecided import Undecided, load_undecided
 from fencepost.models.jobs import ALL_JOBS
-from fencepost.models.outstanding.outstanding_work import OutstandingForm
+from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.queries import MAX_ROWS, RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
-from fencepost.models.status.cluster import StatusForm
 
 HOURS: Final = 12
 NEWEST_ROWS: Final = 20
 ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
-MAX_OUTSTANDING: Final = 10
+MAX_DECISIONS: Final = 10
 MAX_CAUSES: Final = 20
 MAX_PAUSED: Final = 10
 MAX_CHANGES: Final = 8
@@ -66,45 +63,30 @@ async def _load_problems(ctx: PageContext) -> PageData:
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
     found = find_conditions(status) if status else []
-    # Work that is being retried pages nobody at first, but may be the outage.
-    conditions = [each for each in found if each.severity != "info" or each.problem == failing.RETRIES]
-    problems = fold_conditions(conditions)
+    # Failing work may page nobody at first, and yet be the outage.
+    problems = fold_conditions([each for each in found if each.severity != "info" or each.name == failing.NAME])
     urgent = [each for each in problems if not each.is_information]
-    undecided = await load_undecided(ctx, status) if status else Undecided()
-    stopped = undecided.unreported_stops(conditions)
-    times = [each.at for each in (*undecided.skipped, *stopped)]
-    if status:
-        times += [*problem_times(found), *(each.at for each in status.outstanding)]
-    outstanding = upstreams_first(await _load_outstanding(ctx, status))[:MAX_OUTSTANDING] if status else []
+    decisions = await _load_decisions(ctx, found)
     return {
-        "chart": await load_chart(ctx, times),
-        "undecided": undecided,
-        "max_undecided": MAX_OUTSTANDING,
-        "stopped": stopped,
+        "chart": await load_chart(ctx, [*problem_times(found), *(each.at for each in decisions.rows)]),
+        "decisions": decisions,
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
-        "unfinished": await ctx.count_unfinished() if status and status.outstanding else "",
-        "outstanding": outstanding,
-        "outstanding_errors": await fetch_failure_lines(ctx, outstanding),
-        "outstanding_count": sum(status.outstanding_counts.values()) if status else 0,
         "unknown": unknown,
         "held": held,
         "cases": cases,
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
-        "findings": list(findings(status, urgent, len(held), len(stopped), has_skips=bool(undecided.skipped)))
-        if status
-        else [],
+        "findings": list(findings(status, urgent, len(held))) if status else [],
     }
 
 
-async def _load_outstanding(ctx: PageContext, status: StatusForm) -> list[OutstandingForm]:
-    call = api.owner_advice(status)
-    if call is None:
-        return status.outstanding
-    listed = await ctx.read(call)
-    if listed.error is not None:  # its rows are those of an earlier response
-        return status.outstanding
-    return [row.outstanding for row in listed.rows if row.outstanding]
+async def _load_decisions(ctx: PageContext, conditions: Sequence[Condition]) -> Fetched[list[DecisionForm]]:
+    """Fetch the first of the owner's list. A person's change, or one of the conditions, refreshes it at once."""
+    changes = await ctx.read(api.events(changes=True, limit=20))
+    # Programs can trigger runs all the time, and a manual run settles none of this work.
+    revision = next((each.revision for each in changes.rows if each.op != "trigger"), None)
+    version = revision, [(each.key, each.finding.part, each.finding.count) for each in conditions]
+    return await ctx.search(api.decisions(limit=MAX_DECISIONS), "after", fresh_s=HISTORY_REFRESH_S, version=version)
 
 
 async def _fetch_attempt_details(
@@ -126,14 +108,12 @@ async def _waiting_schedules(ctx: PageContext, pools: Collection[str]) -> list[s
     )
 
 
-async def _search_schedules(
-    ctx: PageContext, state: str, since: str, excluded: Collection[str]
-) -> Fetched[list[RunOrRange]]:
+async def _search_schedules(ctx: PageContext, state: str, since: str) -> Fetched[list[RunOrRange]]:
     """Fetch recent runs in a state. After a full page, look past its schedules, so that they cannot hide others."""
     rows: list[RunOrRange] = []
     for _ in range(INFREQUENT_PASSES):
         frequent = [name for name, count in Counter(map(schedule_of, rows)).items() if count > INFREQUENT_RUNS]
-        call = api.runs(state=state, since=since, exclude=",".join(sorted([*excluded, *frequent])) or None, limit=ROWS)
+        call = api.runs(state=state, since=since, exclude=",".join(sorted([ALL_JOBS, *frequent])), limit=ROWS)
         page = await ctx.read(call, fresh_s=SLOW_REFRESH_S)
         if not rows:
             first = page
@@ -145,17 +125,13 @@ async def _search_schedules(
 
 
 async def _load_failures(ctx: PageContext, since: str) -> PageData:
-    """Fetch unsuccessful jobs by task, and unsuccessful runs by cause."""
-    tasks = await load_tasks(ctx)
-    excluded = () if tasks.value is None else (ALL_JOBS,)  # without the figures of tasks, list the jobs' runs
+    """Fetch the unsuccessful runs of schedules, by cause."""
     searches = await asyncio.gather(
-        *(_search_schedules(ctx, state, since, excluded) for state in ("Skipped", "Failed", "Quiesced"))
+        *(_search_schedules(ctx, state, since) for state in ("Skipped", "Failed", "Quiesced"))
     )
     skipped, failed, quiesced = searches
     causes = group_by_cause([*skipped.rows, *failed.rows, *filter(is_interrupted, quiesced.rows)])
     return {
-        "tasks": tasks,
-        "failing_tasks": [each for each in tasks.rows if each.unsuccessful],
         "search": min(searches, key=lambda each: (each.value is not None, each.next_page is None)),
         "causes": causes,
         "max_causes": MAX_CAUSES,

@@ -40,15 +40,8 @@ class Finding:
     link: str = ""
 
 
-def findings(
-    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, stopped_runs: int, *, has_skips: bool
-) -> Iterator[Finding]:
-    """Yield the overview's alerts for the conditions that need action; at least one if there is any.
-
-    Args:
-        stopped_runs: the number of Quiesced runs that await a decision, although no condition reports them.
-        has_skips: skipped occurrences do so too.
-    """
+def findings(status: StatusForm, problems: Sequence[Problem], unknown_runs: int) -> Iterator[Finding]:
+    """Yield the overview's alerts for the conditions that need action; at least one if there is any."""
     conditions = [each for problem in problems for each in (*problem.causes, *problem.symptoms)]
     names, workers = {each.name for each in conditions}, worker_rows(status)
     if health.is_seeking_owner(status):
@@ -68,8 +61,7 @@ def findings(
     unknown_runs = unknown_runs or sum(each.finding.count for each in of_hosts)
     has_others = any(each.causes[0].problem not in OWN_HEADLINE for each in problems)
     if unknown_runs or has_others:
-        rows = len(problems) + bool(stopped_runs)  # the stopped runs share a row
-        count, noun = (rows, "problem") if has_others else (unknown_runs, "run")
+        count, noun = (len(problems), "problem") if has_others else (unknown_runs, "run")
         note = "No run is retried while its outcome is unknown." if unknown_runs else ""
         title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
         yield Finding("human", title, note)
@@ -79,18 +71,6 @@ def findings(
         yield Finding("human", title, detail, "runs?outstanding=true", "Show all")
     if unhealthy or (status.troubled and not unknown_runs):
         yield _unhealthy_schedules(unhealthy or status.troubled)
-    if stopped_runs:
-        title = f"{plural(stopped_runs, 'run')} stopped without a result"
-        detail = "Nothing retries such work, and it may be partly or fully done."
-        yield Finding("human", title, detail, "review", "Say whether it was done")
-    if has_skips:
-        yield Finding(
-            "human",
-            "Skipped work needs a decision",
-            "Nothing runs this work unless you do.",
-            "#undecided",
-            "Run or resolve it",
-        )
 
 
 def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:

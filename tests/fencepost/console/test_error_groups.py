@@ -178,7 +178,7 @@ async def test_the_overview_shows_the_whole_error_of_required_jobs():
         site.voters.unreachable.add("node2")  # its tables are empty
         await site.sign_in()
         overview = await site.get()
-        for part in ("needs", "outstanding"):
+        for part in ("needs", "undecided"):
             assert error in words(overview.partition(f'id="{part}"')[2].partition("</section>")[0])
         assert error in words(await site.get("runs?outstanding=true"))
 

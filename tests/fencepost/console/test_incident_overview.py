@@ -67,7 +67,7 @@ async def test_frequent_failures_do_not_hide_a_rare_one(monkeypatch):
         await site.sign_in()
         page = await site.get()
     assert re.findall(r"Failed (\S+)", section(page, "causes")) == ["ops/ping", "ops/nightly-backup"]
-    assert "demo/charge 12 failed, 0 succeeded" in section(page, "failing")
+    assert "12 jobs of task charge in demo failed" in section(page, "needs")
 
 
 async def test_the_headline_counts_failed_jobs_below_the_alert_threshold():
@@ -78,7 +78,8 @@ async def test_the_headline_counts_failed_jobs_below_the_alert_threshold():
     async with console(payouts.voters(bad=False, driver=driver)) as site:
         page = await (await site.sign_in()).text()
     assert "No action needed" not in page
-    assert "1 job did not succeed" in section(page, "verdict")
+    assert "awaits a decision" in section(page, "verdict")
+    assert "1 job of task charge in demo failed" in section(page, "needs")
 
 
 async def test_every_listed_failure_has_its_error():
@@ -107,7 +108,7 @@ async def test_the_error_of_a_job_that_awaits_a_retry_is_on_the_overview_and_in_
     async with console(payouts.voters(bad=False, driver=driver)) as site:
         page = await (await site.sign_in()).text()
         tasks = (await site.get("jobs")).partition('class="rows tasks"')[2].partition("</table>")[0]
-    assert section(page, "verdict").startswith("Some work is being retried after an error")
+    assert section(page, "verdict").startswith("Some work is failing")
     assert re.search("charge in demo is being retried.* OSError: &lt;key&gt;.* began", section(page, "needs"))
     assert "OSError: &lt;key&gt; expired" in tasks
 
@@ -124,7 +125,7 @@ async def test_one_interrupted_job_needs_action():
         page = await site.get()
     assert "No action needed" not in page
     assert "was interrupted" in section(page, "needs")
-    assert "demo/charge 1 interrupted" in section(page, "failing")
+    assert "Was the work done?" in section(page, "undecided")
 
 
 async def test_a_pause_shows_its_own_author_and_reason():

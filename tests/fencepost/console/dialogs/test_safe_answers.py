@@ -77,10 +77,10 @@ async def test_the_dependant_of_work_that_was_done_stays_listed_until_it_runs(us
     async with serve(work) as site:
         await site.sign_in()
         result = await answer(site, load, "done")
-        assert "Skipped work needs a decision" in await headline(site)
+        assert "awaits a decision" in await headline(site)
         await confirm(site, await press(site, await site.get() if uses_overview else result, "Backfill"))
         assert work.work() == [("pay", 1)]
-        assert "needs a decision" not in await headline(site)
+        assert "awaits a decision" not in await headline(site)
 
 
 @pytest.mark.parametrize("is_required", [True, False])  # otherwise the dependant has no record of the skipped times
@@ -93,7 +93,7 @@ async def test_the_overview_lists_just_the_dependants_of_the_skips_that_were_don
         await site.sign_in()
         await confirm(site, await press(site, (await site.get()).partition('id="undecided"')[2], "Backfill"))
         assert work.work() == [("pay", 2), ("pay", 3)]
-        assert "needs a decision" not in await headline(site)
+        assert "awaits a decision" not in await headline(site)
 
 
 async def test_a_dependant_without_a_record_needs_action_until_it_is_resolved():
@@ -108,12 +108,12 @@ async def test_a_dependant_without_a_record_needs_action_until_it_is_resolved():
     work.work()
     async with serve(work) as site:
         await site.sign_in()
-        assert "Skipped work needs a decision" in await headline(site)
+        assert "awaits a decision" in await headline(site)
         assert re.findall(r"demo/pay due (\S+)", section(await site.get(), "undecided")) == ["00:01", "00:03"]
     await work.named("/v1/resolve/range", "pay", outcome="not_needed", **span)
     async with serve(work) as site:
         await site.sign_in()
-        assert "needs a decision" not in await headline(site)
+        assert "awaits a decision" not in await headline(site)
 
 
 async def test_skips_behind_a_lost_run_need_action_after_the_schedule_has_recovered():
@@ -122,16 +122,16 @@ async def test_skips_behind_a_lost_run_need_action_after_the_schedule_has_recove
     assert [work.due(minute) for minute in (2, 3, 4)] == [None] * 3
     async with serve(work) as site:
         await site.sign_in()
-        assert "Skipped meanwhile" not in await site.get(), "the run may still be running"
+        assert "act/backfill" not in await site.get(), "the run may still be running"
         attest(work, lost)
         await answer(site, lost, "not_done")
         work.work()
         work.succeed(work.due(5))
-        assert "Skipped work needs a decision" in await headline(site)
+        assert "awaits a decision" in await headline(site)
         assert "3 occurrences" in section(await site.get(), "undecided")
         await confirm(site, await press(site, await site.get(), "Backfill"))
         assert work.work() == [("payout", 2), ("payout", 3), ("payout", 4)]
-        assert "needs a decision" not in await headline(site)
+        assert "awaits a decision" not in await headline(site)
 
 
 async def test_skips_behind_a_slow_run_need_no_action():
@@ -153,8 +153,8 @@ async def test_a_stopped_run_of_any_age_needs_action_after_a_later_success():
     async with serve(work) as site:
         await site.sign_in()
         text = await site.get()
-    assert "1 run stopped without a result" in section(text, "verdict")
-    assert re.search("demo/payout.* 1 run began 3 d ago Was it done?", section(text, "needs"))
+    assert "awaits a decision" in section(text, "verdict")
+    assert re.search("demo/payout.* Was the work done", section(text, "undecided"))
 
 
 async def test_cancelled_work_shows_why_and_a_slip_does_not_run_it():
@@ -277,7 +277,7 @@ async def test_an_upstream_is_listed_before_its_dependant_and_its_resolution_nam
     failed = work.fail(work.due(1))
     async with serve(work) as site:
         await site.sign_in()
-        listed = section(await site.get(), "outstanding")
+        listed = section(await site.get(), "undecided")
         dialog = await site.get(f"act/resolve?run_id={failed}")
         assert "does not start its dependants: demo/a-ledger" in dialog
         result = await (await site.post("act/resolve", **hidden_fields(dialog), outcome="done", because="paid")).text()

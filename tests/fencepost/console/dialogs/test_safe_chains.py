@@ -173,7 +173,7 @@ async def test_an_old_failure_that_blocks_required_work_can_be_rerun_from_the_ov
     async with serve(work) as site:
         await site.sign_in()
         text = await site.get()
-        assert "demo/receipt" in section(text, "outstanding")
+        assert "demo/receipt" in section(text, "undecided")
         await submit(site, await press(site, text, "Run the upstream"), is_paid=False)
     assert work.work() == [("load", 1), ("payout", 1), ("receipt", 1)]
 
