@@ -7524,40 +7524,6 @@ components:
           type:
           - string
           - 'null'
-    FailingTaskForm:
-      description: A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and
-        were neither rerun nor resolved.
-      type: object
-      required:
-      - namespace
-      - task
-      - failed
-      - run_id
-      - error
-      - since
-      properties:
-        namespace:
-          type: string
-        task:
-          description: its name; `endpoint:NAME` for webhook jobs.
-          type: string
-        failed:
-          description: counted up to 10,000, or to 1,000 if many tasks fail.
-          type: integer
-        run_id:
-          description: the latest of them.
-          type: string
-        error:
-          description: that run's exception or last line of output; null if there is none or the caller may not
-            read it.
-          type:
-          - string
-          - 'null'
-        since:
-          description: when it began to fail again after a healthy spell; null if this voter has seen none.
-          type:
-          - string
-          - 'null'
     FailingWorkerForm:
       description: A worker that has only failed some work lately, while other workers completed it.
       type: object
@@ -8336,8 +8302,8 @@ components:
           - string
           - 'null'
         stop_cause:
-          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
-            null if that is not known.'
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background`, `lost`
+            or `restore`; null if that is not known.'
           type:
           - string
           - 'null'
@@ -8356,9 +8322,12 @@ components:
         is_outstanding:
           description: its occurrence is outstanding.
           type: boolean
-        blocks_group:
-          description: its outcome is unknown, and no other work of its group can start until that is confirmed.
-          type: boolean
+        blocked_group:
+          description: its group, if its outcome is unknown and no other work of the group can start until that
+            is confirmed.
+          type:
+          - string
+          - 'null'
       required:
       - run_id
       - state
@@ -8374,7 +8343,7 @@ components:
       - rerun_withdrawn
       - is_under_review
       - is_outstanding
-      - blocks_group
+      - blocked_group
     Launch:
       title: Launch
       description: Whether an occurrence was launched.
@@ -12038,12 +12007,10 @@ components:
       - trouble
       - certificates
       - unresolved_hosts
-      - restored
       - contradicted
       - past_timeout
       - leftover_work
       - task_helpers
-      - failing_tasks
       - unsuccessful_jobs
       - unlisted_jobs
       - retrying
@@ -12282,11 +12249,6 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UnresolvedHostForm'
-        restored:
-          description: null unless the cluster has been restored from a backup.
-          anyOf:
-          - $ref: '#/components/schemas/RestoredForm'
-          - type: 'null'
         contradicted:
           description: the oldest resolutions that a later report contradicts.
           type: array
@@ -12304,18 +12266,14 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/TaskHelpersForm'
-        failing_tasks:
-          description: long lists are truncated.
-          type: array
-          items:
-            $ref: '#/components/schemas/FailingTaskForm'
         unsuccessful_jobs:
           description: of the first tasks, beginning with those that page.
           type: array
           items:
             $ref: '#/components/schemas/UnsuccessfulJobsForm'
         unlisted_jobs:
-          description: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding.
+          description: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding. `truncated`
+            has `mass_failures` if it leaves out one of those.
           type: integer
         retrying:
           description: work that is being retried after an error; long lists are truncated.
@@ -12833,7 +12791,7 @@ components:
       - rerun_withdrawn
       - is_under_review
       - is_outstanding
-      - blocks_group
+      - blocked_group
       - name
       - by
       - task
@@ -12845,7 +12803,6 @@ components:
       - pool
       - user
       - endpoint
-      - is_restored
       - failures
       - since
       properties:
@@ -12884,8 +12841,8 @@ components:
           - string
           - 'null'
         stop_cause:
-          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
-            null if that is not known.'
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background`, `lost`
+            or `restore`; null if that is not known.'
           type:
           - string
           - 'null'
@@ -12904,9 +12861,12 @@ components:
         is_outstanding:
           description: its occurrence is outstanding.
           type: boolean
-        blocks_group:
-          description: its outcome is unknown, and no other work of its group can start until that is confirmed.
-          type: boolean
+        blocked_group:
+          description: its group, if its outcome is unknown and no other work of the group can start until that
+            is confirmed.
+          type:
+          - string
+          - 'null'
         name:
           type: string
         by:
@@ -12946,9 +12906,6 @@ components:
           type:
           - string
           - 'null'
-        is_restored:
-          description: the problem is a run that a restore left without a result.
-          type: boolean
         failures:
           description: its runs that failed or were interrupted since its last success, counted up to 100.
           type: integer
@@ -13158,6 +13115,7 @@ components:
       - worker
       - pool
       - blocked_groups
+      - group_names
       - is_by_default
       - has_reminders
       properties:
@@ -13185,6 +13143,11 @@ components:
         blocked_groups:
           description: how many groups have no free slot, and one that these runs hold.
           type: integer
+        group_names:
+          description: the first of those.
+          type: array
+          items:
+            type: string
         is_by_default:
           description: they are one-off jobs that are required only by default.
           type: boolean
@@ -13222,10 +13185,10 @@ components:
       - work
       - more_work
       - worker_pods
-      - restored
       - since
       - blocked_schedules
       - blocked_groups
+      - group_names
       properties:
         host:
           type:
@@ -13265,9 +13228,6 @@ components:
           type: array
           items:
             type: string
-        restored:
-          description: how many of `attempts` a restore left without a result.
-          type: integer
         since:
           description: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
           type:
@@ -13281,6 +13241,11 @@ components:
         blocked_groups:
           description: how many groups have no free slot, and one that these hold.
           type: integer
+        group_names:
+          description: the first of those.
+          type: array
+          items:
+            type: string
     UnsuccessfulJobsForm:
       description: The one-off jobs of a task that had one outcome in the last 24 hours and were not rerun, and
         the latest of them.
@@ -13300,7 +13265,7 @@ components:
       - rerun_withdrawn
       - is_under_review
       - is_outstanding
-      - blocks_group
+      - blocked_group
       - namespace
       - task
       - outcome
@@ -13309,8 +13274,9 @@ components:
       - since
       - last_success
       - is_by_default
-      - restored
       - job_id
+      - is_mass_failure
+      - relapsed_at
       properties:
         run_id:
           description: null if the problem has no run.
@@ -13343,8 +13309,8 @@ components:
           - string
           - 'null'
         stop_cause:
-          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background` or `lost`;
-            null if that is not known.'
+          description: 'why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background`, `lost`
+            or `restore`; null if that is not known.'
           type:
           - string
           - 'null'
@@ -13363,9 +13329,12 @@ components:
         is_outstanding:
           description: its occurrence is outstanding.
           type: boolean
-        blocks_group:
-          description: its outcome is unknown, and no other work of its group can start until that is confirmed.
-          type: boolean
+        blocked_group:
+          description: its group, if its outcome is unknown and no other work of the group can start until that
+            is confirmed.
+          type:
+          - string
+          - 'null'
         namespace:
           type: string
         task:
@@ -13392,11 +13361,16 @@ components:
         is_by_default:
           description: the latest is required only by default.
           type: boolean
-        restored:
-          description: how many of `count` a restore left without a result. They may never have started.
-          type: integer
         job_id:
           description: of the latest.
+          type:
+          - string
+          - 'null'
+        is_mass_failure:
+          description: so many jobs of the task failed or expired that it pages.
+          type: boolean
+        relapsed_at:
+          description: when that began again after a healthy spell; null if this voter has seen none.
           type:
           - string
           - 'null'

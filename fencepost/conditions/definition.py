@@ -56,7 +56,7 @@ class Finding(Struct, frozen=True, gc=False):
         names: the work, hosts or workers that its page names, unless that is the subject. The ending repeats them.
         count: the runs, jobs or schedules that it stands for.
         explained_by: the `Condition.key` of those that would explain it, best first. Only those that are present count.
-        effect: replaces `cause` beneath the condition that explains it, which has the reason and the next step.
+        waiting: the work that cannot start. Beneath its cause, which has the reason and the fix, only this is shown.
         detail: further sentences for its page.
         error: the error of `run_id`, if the reader may see it. No page has it.
         run_id: the run to look at first.
@@ -85,7 +85,7 @@ class Finding(Struct, frozen=True, gc=False):
     label: str = ""
     count: int = 1
     explained_by: Sequence[tuple[str, str, str]] = ()
-    effect: str = ""
+    waiting: str = ""
     detail: str = ""
     run_id: str | None = None
     example: str = ""

@@ -162,7 +162,7 @@ def _describe_schedule(schedule: TroubledForm) -> str:
         return f"Schedule {schedule.name} {problem}."
     if schedule.failures > 1:
         number = count_work(schedule.failures, "run", has_more=schedule.failures == MAX_FAILURES)
-        return f"{number} of {schedule.name} failed in a row. The latest {describe_end(schedule)}"
+        return f"{number} of {schedule.name} in a row did not succeed. The latest {describe_end(schedule)}"
     return f"A run of {schedule.name} {describe_end(schedule)}"
 
 

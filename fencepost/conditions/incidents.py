@@ -50,7 +50,9 @@ class Incident:
         """The symptoms, by type."""
         by_name: dict[str, list[Condition]] = {}
         for each in self.symptoms:
-            finding = replace(each.finding, cause=each.finding.effect or each.finding.cause)
+            finding = each.finding
+            if finding.waiting:
+                finding = replace(finding, cause="Cannot start: {}.", label=finding.waiting)
             by_name.setdefault(each.name, []).append(replace(each, finding=finding))
         return list(map(_together, by_name.values()))
 

@@ -82,7 +82,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 next_step="",
                 count=count,
                 explained_by=causes_in_pool(each.cause, each.pool or each.subject),
-                effect=f"{work} cannot start.",
+                waiting=work,
                 detail=f"See {cite('docs/incidents/troubleshooting.md#work-that-cannot-start')}.",
                 example=each.example,
                 since=each.since,

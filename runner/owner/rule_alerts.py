@@ -21,7 +21,15 @@ from fencepost.models.outstanding.outstanding_work import Stage
 from fencepost.models.status.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables.alerts.open_alerts import LOG, OpenAlert
-from fencepost.runner.owner.problems import REQUIRED_WORK, Problem, kind_of, late_problem_id, schedule_id_of
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.owner.problems import (
+    REQUIRED_WORK,
+    Problem,
+    key_of_task,
+    kind_of,
+    late_problem_id,
+    schedule_id_of,
+)
 
 T = TypeVar("T")
 MAX_SEPARATE: Final = 5
@@ -270,7 +278,7 @@ class RuleAlerts:
         is_resend_due = alert.may_be_lost and self.check.now_ms - alert.sent_ms >= RESEND_AFTER_MS
         is_resend_due |= alert.needs_resend
         changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
-        is_lasting = False
+        is_lasting, daily_page_ms = False, 0
         for before in alert.members:
             if (member := self._updated(before, is_due=is_old or is_resend_due)) != before:
                 changed.append(member)
@@ -279,16 +287,26 @@ class RuleAlerts:
                 is_lasting = is_lasting or self._needs_another_page(member.problem, is_resend=is_resend_due)
             else:
                 endings[member.ending] += 1
+                if self.rule != LOG and (task := key_of_task(member.problem)):
+                    daily_page_ms = max(daily_page_ms, self.daily_pages_ms.get(task, 0))
             yield []
         if not remaining:
-            ending = next(each for each in _LEAST_FIXED_FIRST if each in endings)
-            text = ", ".join(f"{number} {each}" for each, number in endings.items()) if len(endings) > 1 else ""
-            yield [replace(self._op(key, is_over=True), text=text, update=AlertUpdate(ending=ending))]
+            yield [self._closing(key, endings, daily_page_ms)]
         elif (is_old or is_resend_due) and is_lasting:
             page = yield from self._page(key, remaining, is_reminder=True)
             yield self._with_members(page, changed)
         elif changed:
             yield self._storing(self._op(key), changed)
+
+    def _closing(self, key: ConditionKey, endings: Mapping[Ending, int], daily_page_ms: int) -> ConditionChanged:
+        """End an alert. If its task pages daily, its reader must not take the following silence for health."""
+        text = ", ".join(f"{number} {each}" for each, number in endings.items())
+        if daily_page_ms:
+            text += f"; the next page about single jobs waits until {format_timestamp(daily_page_ms + REMIND_AFTER_MS)}"
+        elif len(endings) == 1:
+            text = ""
+        ending = next(each for each in _LEAST_FIXED_FIRST if each in endings)
+        return replace(self._op(key, is_over=True), text=text, update=AlertUpdate(ending=ending))
 
     def _needs_another_page(self, name: str, *, is_resend: bool) -> bool:
         """Return whether a problem calls for its alert's reminder, or for the resending of a page that may be lost."""

@@ -30,10 +30,11 @@ def status(view: StatusForm, *, has_decisions: bool = False) -> Page:
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
     )
     footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
+    is_brief = has_decisions or _has_problem(view)
     details: list[Part] = ["", _voters_table(view), "", *_workers_section(view), "", *footer]
     return [
         *headline(view, has_decisions=has_decisions),
-        ByDestination(terminal=list(_tables_of_incident(view)) if _has_problem(view) else details, pipe=details),
+        ByDestination(terminal=list(_tables_of_incident(view)) if is_brief else details, pipe=details),
     ]
 
 

@@ -76,7 +76,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "held": held,
         "cases": cases,
         "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
-        "findings": list(findings(status, urgent, len(held))) if status else [],
+        "findings": list(findings(status, urgent, len(held), has_decisions=bool(decisions.rows))) if status else [],
     }
 
 
@@ -86,7 +86,11 @@ async def _load_decisions(ctx: PageContext, conditions: Sequence[Condition]) -> 
     # Programs can trigger runs all the time, and a manual run settles none of this work.
     revision = next((each.revision for each in changes.rows if each.op != "trigger"), None)
     version = revision, [(each.key, each.finding.part, each.finding.count) for each in conditions]
-    return await ctx.search(api.decisions(limit=MAX_DECISIONS), "after", fresh_s=HISTORY_REFRESH_S, version=version)
+    listed = await ctx.search(api.decisions(limit=MAX_DECISIONS), "after", fresh_s=HISTORY_REFRESH_S, version=version)
+    # A schedule's skips are not offered while the run that blocked them may still be running.
+    unconfirmed = {each.name for each in listed.rows if each.cause == "unconfirmed"}
+    ready = [each for each in listed.rows if not (each.cause == "blocked" and each.name in unconfirmed)]
+    return replace(listed, value=listed.value and ready)
 
 
 async def _fetch_attempt_details(

@@ -40,7 +40,9 @@ class Finding:
     link: str = ""
 
 
-def findings(status: StatusForm, problems: Sequence[Problem], unknown_runs: int) -> Iterator[Finding]:
+def findings(
+    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, *, has_decisions: bool
+) -> Iterator[Finding]:
     """Yield the overview's alerts for the conditions that need action; at least one if there is any."""
     conditions = [each for problem in problems for each in (*problem.causes, *problem.symptoms)]
     names, workers = {each.name for each in conditions}, worker_rows(status)
@@ -71,6 +73,8 @@ def findings(status: StatusForm, problems: Sequence[Problem], unknown_runs: int)
         yield Finding("human", title, detail, "runs?outstanding=true", "Show all")
     if unhealthy or (status.troubled and not unknown_runs):
         yield _unhealthy_schedules(unhealthy or status.troubled)
+    if has_decisions and not any(each.awaits_decision for each in problems):
+        yield Finding("human", "Some work awaits a decision", "Nothing runs it unless you do.", "decisions", "Show it")
 
 
 def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:

@@ -56,7 +56,8 @@ def _delivery_problem(row: Schedule, endpoint: Endpoint | None, attempted: int) 
     if endpoint is not None and health_of(endpoint) != "well":
         return f"its endpoint is {health_of(endpoint)}; see `fencepost endpoints`"
     if attempted:
-        return f"{attempted} notification{'s' * (attempted != 1)} undelivered; see `fencepost deliveries`"
+        command = "deliveries" if endpoint else f"runs --schedule {name}"
+        return f"{attempted} notification{'s' * (attempted != 1)} undelivered; see `fencepost {command}`"
     if row.problem is not None:
         return f"its last notification may not have been delivered; see `fencepost runs --schedule {name}`"
     return None

@@ -263,8 +263,8 @@ async def test_status_prints_restored_runs_once_and_keeps_the_conditions_that_pa
     await submit(site, "mail")
     lose_and_restore(site)
     assert re.findall("`fencepost [^`]*`", (await site.cli("status")).out).count("`fencepost recover`") == 1
-    (line,) = (line for line in await printed_problems(site) if "unknown outcome" in line)
-    assert re.search("3 runs.*demo/payout, demo/report", line)
+    unknown = " ".join(line for line in await printed_problems(site) if "unknown outcome" in line)
+    assert set(re.findall(r"demo/(\w+)", unknown)) == {"payout", "report", "pay"}
     conditions = (await site.get("/v1/status"))["conditions"]
     assert {"unresolved//", "outstanding/demo/pay"} <= {each["key"] for each in conditions if not each["is_pending"]}
 
@@ -357,11 +357,12 @@ async def test_the_billing_guide_reruns_no_cancelled_card_payment():
     assert runs_in(site, "Pending") == {wanted}
 
 
-async def test_status_offers_the_rerun_until_the_runs_are_pruned():
+async def test_the_rerun_is_offered_until_the_runs_are_pruned():
     site, _ = await restored_jobs(2)
     await attest_all(site)
     site.prune(2 * DAY_MS)
-    assert "would rerun 2 runs" in (await site.cli(f"{rerun_in((await site.cli('status')).out)} --dry-run")).out
+    command = (await site.get("/v1/restored"))["summary"]["command"]
+    assert "would rerun 2 runs" in (await site.cli(f"{command} --dry-run")).out
     site.prune(400 * DAY_MS)
     assert await counted(site) == {}
 
@@ -386,7 +387,7 @@ async def test_the_caution_has_the_age_of_the_oldest_backup_that_the_rerun_cover
     lose_and_restore(site, 3)
     assert "is 16 h 0 m old" in await attest_all(site)
     await site.post("/v1/resolve", {"run_id": first, "outcome": "done"})
-    assert "is 3 h 0 m old" in (await site.cli("status")).out
+    assert "is 3 h 0 m old" in (await site.get("/v1/restored"))["summary"]["caution"]
 
 
 async def test_a_token_leaves_an_attempt_that_changed_after_its_preview():

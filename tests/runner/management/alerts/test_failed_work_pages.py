@@ -1,5 +1,6 @@
 """Everything that paged about work in 0.12.0 still pages, and its open alert survives an upgrade."""
 
+from copy import deepcopy
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -178,7 +179,8 @@ async def test_a_failover_neither_advances_nor_adds_the_daily_wait(first):
     page = await site.pages(13)
     slices.complete(site.db, follower.follow(site.clock.now_ms))
     await site.post("/v1/resolve", {"run_id": site.run_id, "outcome": "done"})
-    assert await site.pages(13) == [("outstanding/demo/pay", "resolved")]
+    assert await site.pages(13, daily_pages=deepcopy(follower)) == [("outstanding/demo/pay", "resolved")]
+    assert ("until 2026-01-02T" in site.texts[0]) == (not first)
     slices.complete(site.db, follower.follow(site.clock.now_ms))
     (await site.job(1)).fails()
     assert await site.pages(13, daily_pages=follower) == (page if first else [])
