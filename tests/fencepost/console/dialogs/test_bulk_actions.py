@@ -113,10 +113,10 @@ async def test_the_overview_links_a_mass_failure_to_the_page_that_reruns_it(shop
     async with serve(shop) as site:
         site.voters.unreachable.add("node2")  # its tables are empty
         await site.sign_in()
-        (path,) = re.findall(r'href="./([^"]*task=charge[^"]*)">Run or resolve<', await site.get())
+        (path,) = re.findall(r'href="./([^"]*)">Run or resolve<', await site.get())
         text = await site.get(html.unescape(path))
     assert "Rerun all" in text
-    assert ("id=declined" in text, "id=mail" in text) == (True, False)
+    assert all(each in text for each in shop.failed)
 
 
 async def test_the_jobs_page_searches_past_pages_without_a_match(shop, monkeypatch):

@@ -93,7 +93,7 @@ async def test_the_overview_lists_just_the_dependants_of_the_skips_that_were_don
         await site.sign_in()
         await confirm(site, await press(site, (await site.get()).partition('id="undecided"')[2], "Backfill"))
         assert work.work() == [("pay", 2), ("pay", 3)]
-        assert "awaits a decision" not in await headline(site)
+        assert "demo/pay due" not in section(await site.get(), "undecided")
 
 
 async def test_a_dependant_without_a_record_needs_action_until_it_is_resolved():
