@@ -91,10 +91,10 @@ async def test_an_upstream_rerun_is_offered_for_a_dependant_only_if_it_starts_it
 async def test_the_condition_of_a_dependant_blames_no_upstream_that_is_done():
     site = await site_with(schedule("load"), schedule(after="load"))
     failed = site.fail(site.due(1, "load"))
-    assert "its upstream has no recorded success" in str((await site.get("/v1/status"))["conditions"])
+    assert "waits for demo/load" in str((await site.get("/v1/status"))["conditions"])
     await site.post("/v1/resolve", {"run_id": failed, "outcome": "done"})
     conditions = str((await site.get("/v1/status"))["conditions"])
-    assert ("demo/payout (1 occurrence)" in conditions, "its upstream" in conditions) == (True, False)
+    assert ("demo/payout (1 run)" in conditions, "demo/load" in conditions) == (True, False)
 
 
 async def test_a_chain_without_required_work_gets_no_copies():
