@@ -124,7 +124,8 @@ def test_a_command_that_three_people_paste_pays_once(shop):
     shop.submit("payout", "rent", idempotent=False, required=True, retry={"attempts": 1})
     shop.wait_until(rent="Failed")
     advice = shop.do("runs --outstanding")
-    assert " may " not in advice
+    (item,) = shop.json("runs", "--outstanding")
+    assert not item["outstanding"]["action"].get("caution")
     words = shlex.split(re.search(r"fencepost (rerun .*)", advice)[1])
     (shop.folder / "fixed").touch()
     with ThreadPoolExecutor() as people:

@@ -30,7 +30,8 @@ def test_every_method_is_documented_and_returns_an_exported_type(kind):
         assert method.__doc__, name
         annotation = inspect.signature(method).return_annotation
         result = re.findall(r"\w+", annotation if isinstance(annotation, str) else annotation.__name__)[-1]
-        assert result in [*fencepost.__all__, "None", "Self"], name
+        if name != "result":  # which returns the task's own type
+            assert result in [*fencepost.__all__, "None", "Self"], name
 
 
 def test_help_shows_the_real_signature():
