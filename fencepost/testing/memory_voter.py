@@ -5,11 +5,12 @@ import math
 import secrets
 import sqlite3
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import asdict, dataclass
-from functools import partial
-from typing import Any, Final, NoReturn
+from functools import cached_property, partial
+from itertools import count
+from typing import Any, Final, NoReturn, override
 
 from fencepost.client.messages import Request, Response
 from fencepost.cluster.errors import Applied
@@ -108,6 +109,20 @@ class MemoryNode:
     resign = mark_corrupt = transfer = replace = copy = relay = fetch = _needs_peers
 
 
+class _OrderedManagement(Management):
+    """Gives ascending IDs, as a running clock would, so that a group's jobs of one virtual instant keep their order."""
+
+    @cached_property
+    def _numbers(self) -> Iterator[int]:
+        return count()
+
+    @override
+    def new_id(self) -> str:
+        """Return a UUIDv7 whose first random bits are replaced with a counter (RFC 9562, 6.2)."""
+        uuid, digits = super().new_id(), f"{next(self._numbers):06x}"
+        return f"{uuid[:15]}{digits[:3]}-8{digits[3:6]}{uuid[23:]}"
+
+
 class MemoryVoter:
     """The real runner, management API and admission API. They make progress only during `run`.
 
@@ -134,7 +149,7 @@ class MemoryVoter:
         )
         self.admission = Admission(runner=runner, node=node, memory=machine, clock=clock, urls=(), timing=TIMING)
         bearers = Authenticator([(_OPERATOR, TOKEN.encode()), (WORKER, secrets.token_hex().encode())])
-        self.management = Management(
+        self.management = _OrderedManagement(
             name=NAME,
             node=node,
             memory=machine,
