@@ -8936,8 +8936,7 @@ components:
           description: what to know or do first, in full sentences, including the caution of `action`; may be empty.
           type: string
         resolve_command:
-          description: records that it was done or, with the reason `repeats_period`, that it is not needed; null
-            while it cannot be resolved, or its upstream is running.
+          description: records that it was done; null while it cannot be resolved, or its upstream is running.
           type:
           - string
           - 'null'

@@ -18,7 +18,6 @@ class Kind(Enum):
     RETRY_ATTESTATION = auto()
     GROUPS = auto()
     DONE = auto()
-    EXTRA_RUN_NEEDED = auto()
     STILL_WANTED = auto()
     DEFINITION = auto()
     REASON = auto()

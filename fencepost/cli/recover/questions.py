@@ -52,7 +52,6 @@ class Item[T]:
         is_edited: it can run under either of two definitions.
         stands_alone: it gets a question of its own.
         runs_alone: an answer for a group cannot run it.
-        is_surplus: it would have been an extra run in its period, after a change of the schedule's times.
     """
 
     subject: Subject
@@ -69,7 +68,6 @@ class Item[T]:
     is_edited: bool = False
     stands_alone: bool = False
     runs_alone: bool = False
-    is_surplus: bool = False
 
     @property
     def number(self) -> int:
@@ -128,7 +126,7 @@ def _choices_key[T](item: Item[T]) -> Hashable:
     if item.stands_alone:
         return item.number
     is_blocked = bool(item.obstacle), bool(item.awaits_run)
-    return item.verdict, is_blocked, item.canceller, item.is_edited, item.runs_alone, item.is_surplus
+    return item.verdict, is_blocked, item.canceller, item.is_edited, item.runs_alone
 
 
 def _ask_once[T](session: Session, topic: Topic[T], items: Sequence[Item[T]], trial: Sequence[ShowForm]) -> list[int]:
@@ -214,14 +212,8 @@ def _choose[T](
         choices[WAIT] = "wait for the unfinished run, and ask again"
     elif is_unfinished(trial):
         choices[WAIT] = "wait longer for the work that you have just queued"
-    kind = Kind.EXTRA_RUN_NEEDED if items[0].is_surplus else Kind.DONE
-    return dialog.choose(kind, _question(items), choices, screen, headline)
-
-
-def _question[T](items: Sequence[Item[T]]) -> str:
-    if items[0].is_surplus:  # "Was it done?" would be answered for the run at the old time
-        return "Was this extra run needed?" if len(items) == 1 else f"Were these {_count(items)} extra runs needed?"
-    return "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
+    question = "Was it done?" if len(items) == 1 else f"Were these {_count(items)} done?"
+    return dialog.choose(Kind.DONE, question, choices, screen, headline)
 
 
 def _count[T](items: Sequence[Item[T]]) -> int:
@@ -257,12 +249,9 @@ def _choices[T](session: Session, items: Sequence[Item[T]]) -> dict[str, str]:
     is_runnable = not first.obstacle and not first.awaits_run and not (first.runs_alone and is_group)
     if session.is_operator and is_runnable:
         choices[RUN] = f"{RUN_MEANS}; run it from the top, for its original time"
-    if not is_group and not first.is_surplus:
+    if not is_group:
         choices[PARTLY] = "some of it was done; run nothing, and show how to finish it"
     choices[UNNEEDED] = "it is not needed; record that, and run nothing"
-    if first.is_surplus:
-        choices[DONE] = "yes, and it was done by other means; record that, and run nothing"
-        choices[UNNEEDED] = "no, the run at the old time is enough; record that, and run nothing"
     if is_group:
         choices |= {SOME: "answer for only some of them, such as one to try first", EACH: "see them one at a time"}
     return choices

@@ -209,7 +209,6 @@ class SkipTopic:
                 obstacle=obstacle,
                 awaits_run=preview.awaits_run or None,
                 doubted=doubted_dependants(doubt.reasons),
-                is_surplus=bool(span.skip.outstanding and span.skip.outstanding.is_surplus),
             )
 
     def _fetch_outstanding(self, span: Span) -> list[OutstandingForm]:

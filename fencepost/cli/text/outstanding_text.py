@@ -29,7 +29,7 @@ def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
     for bulk in combined_reruns(forms):
         yield f"{bulk.caution} To rerun them together:"
         yield ShellCommand(f"  {bulk.command}")
-    if any(each.resolve_command and not each.is_surplus for each in forms):
+    if any(each.resolve_command for each in forms):
         yield _NOT_NEEDED
 
 

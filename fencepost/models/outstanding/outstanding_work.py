@@ -36,8 +36,7 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         may_have_run: this work, or other work that its command runs, was cut off, or another run may have done it. It is
             false after an ordinary failure, which only `verdict` and the caution show.
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
-        resolve_command: records that it was done or, with the reason `repeats_period`, that it is not needed; null
-            while it cannot be resolved, or its upstream is running.
+        resolve_command: records that it was done; null while it cannot be resolved, or its upstream is running.
         action: the command that runs it, with its caution and mark; absent if it cannot run now, needs an override or a
             choice between two definitions, or another item of the list has the same command.
         reasons: the evidence for the verdict, as rows, also if there is no `action`.
@@ -88,11 +87,6 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
     def verdict_text(self) -> str:
         """The verdict as a sentence; empty while the work is under way again."""
         return "" if self.state in {"Pending", "Active"} else self.assessment.describe(is_offered=bool(self.action))
-
-    @property
-    def is_surplus(self) -> bool:
-        """Whether a new time added it to a period that had its run. It is then outstanding even if it is not required."""
-        return any(each.code == "repeats_period" for each in self.reasons)
 
     @property
     def offered_command(self) -> str | None:

@@ -25,7 +25,6 @@ EVIDENCE: Final[Mapping[str, str]] = {
     "unrecorded": "The records cannot rule out another run, as after pruning, a removal or a change of times.",
     "stands_in": "The work is a manual run, and another run may be meant for the same work.",
     "period_held": "Another run or a resolution holds the work's period of `once`, or may hold it.",
-    "repeats_period": "A new time would have added a run to a period that had one.",
     "edited": "The work would run under an edited definition, or a person must choose between two.",
     "upstream_run": "The upstream is resolved as done, but its manual run has not succeeded.",
 }

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from fencepost.models.common import ActionForm, Launch
 from fencepost.models.once import UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED, OutstandingForm, OutstandingGroupForm
-from fencepost.models.outstanding.resolutions import Outcome
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.periods import period_label
 from fencepost.models.rerun.verdicts import NEVER_LAUNCHED, Assessment, ReasonForm
@@ -31,7 +30,6 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
 from fencepost.runner.checkpoint.states.dependency import Upstream, is_followed
 from fencepost.runner.checkpoint.states.occurrence import (
-    EARLIER_DEFINITION,
     NOT_SUCCEEDED,
     RESTORED,
     RETIMED,
@@ -43,7 +41,6 @@ from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.legacy import surplus
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX, Group
 from fencepost.runner.checkpoint.tables.schedules import coverage
@@ -74,7 +71,6 @@ from fencepost.worker.protocol import TaskTarget
 FIRST_BACKFILLED: Final = 100
 """How many occurrences the printed backfill covers, if the range is too long for one."""
 
-_SURPLUS: Final = "If its period needs no further run, resolve it as not needed."
 _NEEDS_OVERRIDE: Final = "Only an override runs it."
 _OVERRIDES: Final = "If it was not done, see `fencepost docs jobs/run-work-again#overrides`."
 _EDITED: Final = "The schedule has been edited since."
@@ -169,7 +165,6 @@ def describe_cached(
     """Describe any unsuccessful run or skip range, from the rows that a read-only commit has cached."""
     db, (schedule,) = commit.cache.db, commit.cache.load_schedules([record.schedule_id])
     advice = _advise(commit, schedule, record, is_running, upstreams)
-    action = advice.action
     is_withdrawn = isinstance(record, Run) and was_rerun_withdrawn(db, record)
     form = replace(
         _without_advice(schedule, record),
@@ -178,10 +173,10 @@ def describe_cached(
         reasons=advice.doubt.reasons,
         guidance=_sentences(_note_time(db, schedule, record), _WITHDRAWN if is_withdrawn else None, advice.note),
         next_step=advice.next_step,
-        action=action or UNSET,
+        action=advice.action or UNSET,
+        resolve_command=resolve_command(db, record),
     )
-    command = resolve_command(db, record, "not_needed" if form.is_surplus else "done")
-    return replace(form, resolve_command=command).with_note()
+    return form.with_note()
 
 
 def _note_time(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
@@ -222,14 +217,14 @@ def _without_advice(schedule: Schedule, record: Run | SkipRange) -> OutstandingF
     )
 
 
-def resolve_command(db: sqlite3.Connection, record: Run | SkipRange, outcome: Outcome = "done") -> str | None:
+def resolve_command(db: sqlite3.Connection, record: Run | SkipRange) -> str | None:
     """Return the command that resolves a record; None if that would be refused, or it may still run."""
     if isinstance(record, Run):
-        return format_resolve(record.run_id, outcome) if record.state in TERMINAL else None
+        return format_resolve(record.run_id) if record.state in TERMINAL else None
     schedule = queries.schedule_of_record(db, record)
     if _is_in_future(db, schedule, record) or coverage.is_upstream_running(db, schedule, record.first_ms):
         return None
-    return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}", outcome)
+    return format_resolve(f"{schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)}")
 
 
 def _advise(
@@ -382,14 +377,6 @@ def _advise_override(
     if skip.reason == UPSTREAM_SETTLED:  # for example, a change of zone makes it look like a repeat
         force = period_holders.advise_force(Commit.read_only(db, 0, version), schedule, skip)
         return _Advice(_sentences(_UPSTREAM_SETTLED, _NEEDS_OVERRIDE), None, doubt, force)
-    is_covered = reason == EARLIER_DEFINITION and skip.reason in {EARLIER_DEFINITION, NOT_SUCCEEDED}
-    # Whoever forces an outstanding upstream wants its dependants too, so they must not be closed as not needed first.
-    blocker = _find_blocker(db, schedule, skip) if is_covered else None
-    awaits_decision = blocker is not None and is_outstanding(blocker[1])
-    if is_covered and not awaits_decision and surplus.is_surplus(db, queries.head(db), schedule, skip.first_ms):
-        text = "The new time would have repeated its period, whose run at the old time has another idempotency key."
-        doubt = _NO_EVIDENCE.adding(ReasonForm("repeats_period", text))
-        return _Advice(_SURPLUS, None, doubt, "Otherwise, backfill it with --force.")
     return _needing_override(doubt)
 
 
@@ -508,12 +495,7 @@ def group_without_advice(
     db: sqlite3.Connection, group: Group, revision: int, record: Run | SkipRange, now_ms: int
 ) -> OutstandingGroupForm:
     """Describe a group from its `outstanding_rows.newest`, without the notes and commands, which cost far more."""
-    return _group_form(db, queries.schedule_of_record(db, record), group, revision, record, now_ms)
-
-
-def _group_form(
-    db: sqlite3.Connection, schedule: Schedule, group: Group, revision: int, record: Run | SkipRange, now_ms: int
-) -> OutstandingGroupForm:
+    schedule = queries.schedule_of_record(db, record)
     is_job = group.work.startswith(TASK_PREFIX)
     form = OutstandingGroupForm(
         namespace=group.namespace,

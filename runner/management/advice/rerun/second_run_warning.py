@@ -271,7 +271,7 @@ def _describe_coming(commit: Commit, period: ManualPeriod, at_ms: int) -> _Other
     due_ms = due_times.due_ms(period.root, at_ms)
     occurrence = f"the run due {format_timestamp(due_ms)}"
     is_past = due_ms <= commit.head.now_ms
-    for link in _chain_of(commit.tables, schedule):
+    for link in coverage.up_chain(commit.tables, schedule):
         if link.enabled or (link.resume_ms is not None and link.resume_ms <= due_ms):
             continue
         needs_catch_up = is_past and link.schedule_id == period.root.schedule_id
@@ -307,13 +307,6 @@ def _pause_of_dependant(commit: Commit, period: ManualPeriod, due_ms: int) -> st
 def _pause(schedule: Schedule, until_ms: int | None) -> str:
     until = "" if until_ms is None else f" --until {format_timestamp(until_ms)}"
     return f"skip that one with `fencepost disable {schedule.spec.qualified_name}{until}`"
-
-
-def _chain_of(db: sqlite3.Connection, schedule: Schedule) -> Iterator[Schedule]:
-    link: Schedule | None = schedule
-    while link is not None:
-        yield link
-        link = coverage.upstream_of(db, link)
 
 
 def _cancellation(run_id: str) -> str:

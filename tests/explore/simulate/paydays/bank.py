@@ -479,26 +479,6 @@ class Bank:
             if day in self._excused and not has_occurrence:
                 self._report(f"an excused date is outstanding: {item.account} for {day}")
 
-    def check_not_needed(self, item, others, *, asks_to_check):
-        """Check that a payday which is advised to be closed unpaid shares its period with work that may be done.
-
-        Args:
-            others: the outstanding items without that advice, each of which keeps its period open.
-        """
-        per = self._history[-1].per
-        days = [each.day for each in self._launches if each.account == PAYROLL]
-        days += [day for account, day in self._closed if account == PAYROLL]
-        days += [day for each in others if each.account == PAYROLL for day in self._days_of(each)]
-        for day in self._days_of(item):
-            self.counts["paydays that were advised as not needed"] += 1
-            # The cluster cannot rule out a payment in history that it has lost or pruned.
-            unknown = [self._history[-1].date_of(restored_at) for restored_at, _ in self._restores]
-            unknown += [each for each in (*self._debts, *self._excused) if self.is_pruned and each < day]
-            if self.is_pruned and asks_to_check:  # that includes an excluded date, once its skip is pruned
-                unknown += self._days_of(Item(PAYROLL, self._created_at, item.first)) - {day}
-            if all(period_of(per, each) != period_of(per, day) for each in (*days, *unknown)):
-                self._report(f"the only payday of an unpaid {per} is advised as not needed: {day}")
-
     def check_made_up(self, item):
         """Check that the printed command of an outstanding item has paid it."""
         paid = [each.day for each in self._launches if each.has_succeeded and each.account == item.account]

@@ -72,11 +72,6 @@ class PaydayScenario(CommandLineScenario):
             await self._command("runs", "--outstanding")
             rows = await self.cluster.list_runs(outstanding="true")
             self.oracle.check(list(map(_item_of, rows)))
-            unneeded = [row for row in rows if "--not-needed" in (row["outstanding"]["resolve_command"] or "")]
-            others = [_item_of(row) for row in rows if row not in unneeded]
-            for row in unneeded:
-                asks_to_check = "check whether that work was done" in row["outstanding"]["guidance"]
-                self.oracle.check_not_needed(_item_of(row), others, asks_to_check=asks_to_check)
             await self._pay_the_rest()
         for task in self._tasks:
             task.cancel()

@@ -50,7 +50,6 @@ def test_the_skip_names_only_the_run_that_paid_its_day(site):
     site.move_as_0_12(payment(9), hourly("mail", after="tick"))  # its new dependant makes the skip outstanding
     site.advance(33, 57, work=True)
     assert named_successes(site) == [paid]
-    assert "cannot rule out a run" not in site.cli("runs --outstanding")
     assert paid in site.cli(f"backfill demo/tick --from {at(33)} --to {at(33)} --force --dry-run")
 
 
@@ -117,10 +116,11 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
     site.move_as_0_12(payment(9) | FIXED, mail)
     site.advance(9)
     site.cli(f"resolve demo/tick {NINE} --not-needed --because paid")
-    assert "would have repeated its period" in site.cli("runs --outstanding")
+    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    assert (row["outstanding"]["may_have_run"], "action" in row["outstanding"]) == (True, False)
     summary = " ".join(Person(site.owner, "").summary.split())
     assert "If its period needs one more run" in summary
-    assert summary.index("demo/mail skipped 1 occurrence") < summary.index("would have repeated its period")
+    assert summary.index("demo/mail skipped 1 occurrence") < summary.index("times changed")
 
 
 @pytest.mark.parametrize("has_load", [False, True])

@@ -140,7 +140,7 @@ def test_next_and_why_predict_the_skip_and_the_list_explains_it(paid):
     assert [row["skipped"] for row in rows] == ["earlier_definition", None]
     assert "the work is not idempotent" in paid.cli(f"why {occurrence(7)}")
     paid.advance(7)
-    assert "would have repeated its period" in paid.cli("runs --outstanding")
+    assert "times changed" in paid.cli("runs --outstanding")
     paid.cli(f"resolve {occurrence(7)} --not-needed --because paid")
     assert (paid_until(paid, 31), outstanding(paid)) == ([6, 31], [])
 

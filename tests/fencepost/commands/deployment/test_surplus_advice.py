@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import re
 
 import pytest
 
@@ -30,15 +29,12 @@ def test_the_list_of_schedules_has_the_time_that_runs_next(tmp_path, settings):
     assert listed == site.launched
 
 
-def test_the_printed_command_records_the_advised_outcome(tmp_path):
+def test_the_skip_gets_the_general_caution_and_no_command_that_runs_it(tmp_path):
     site = moved_payment(tmp_path)
     site.advance(7)
-    listed = site.cli("runs --outstanding")
-    assert "--done" not in listed
-    (command,) = re.findall("fencepost (resolve .*)", listed)
-    site.cli(command.replace("TEXT", "paid"))
-    rows = json.loads(site.cli("runs --json"))
-    assert [row["resolution"]["outcome"] for row in rows if "resolution" in row] == ["not_needed"]
+    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    item = row["outstanding"]
+    assert (item["verdict"], item["may_have_run"], "action" in item) == ("may_have_run", True, False)
 
 
 def test_the_console_does_not_call_it_required(tmp_path):
@@ -55,12 +51,11 @@ def test_the_console_does_not_call_it_required(tmp_path):
     assert "Required work" not in text
 
 
-def test_recover_asks_whether_the_extra_run_was_needed(tmp_path):
+def test_recover_does_not_offer_the_extra_run(tmp_path):
     site = moved_payment(tmp_path)
     site.advance(7)
-    screen = Person(site.owner, *UNNEEDED).screen
-    assert "Was this extra run needed?" in screen
-    assert "unneeded: no," in screen
+    ((_, choices),) = Person(site.owner, *UNNEEDED).asked()
+    assert "run" not in choices
     assert json.loads(site.cli("runs --outstanding --json")) == []
 
 
