@@ -96,22 +96,22 @@ def is_blocked_by_period(run: ShowForm) -> bool:
     return bool(run.period and run.period.is_blocked)
 
 
-def describe_doubts(run: ShowForm) -> list[str]:
-    """Return sentences on the reports that a person needs for any answer."""
+def describe_evidence(run: ShowForm) -> list[str]:
+    """Return the evidence for its verdict, and then what else a rerun would do that the person may not expect."""
     partly = [_describe_partly_done(each) for each in run.events if each.op == PARTLY_DONE]
     is_unexplained = may_be_complete(run) and run.verdict != SUCCEEDED
-    return [*partly, *["Its worker reported that the work may be complete."] * is_unexplained]
+    dependants = run.dependants or ()
+    return [
+        *partly,
+        *["Its worker reported that the work may be complete."] * is_unexplained,
+        *(each.text for each in run.assessment.reasons if each.text and not (partly and each.code == PARTLY_DONE)),
+        *map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)]),
+    ]
 
 
 def _describe_partly_done(event: EventForm) -> str:
     words = f': "{_without_backticks(event.evidence)}"' if event.evidence else ""
-    return f"Reported as partly done by {event.actor} at {event.at}{words}."
-
-
-def describe_rerun(run: ShowForm) -> list[str]:
-    """Return the evidence for its verdict, and then what else a rerun would do that the person may not expect."""
-    dependants = run.dependants or ()
-    return [*run.assessment.rows, *map(as_sentence, [*describe_starts(dependants), *describe_warnings(dependants)])]
+    return f"It was reported as partly done by {event.actor} at {event.at}{words}."
 
 
 def rerun_body(run_ids: Sequence[str], mark: str | None, *, current: bool = False) -> RerunBatchBody:

@@ -59,12 +59,11 @@ def _describe_group(group: Sequence[DecisionForm]) -> Iterator[Part]:
     if len(group) == 1 or first.advice is None:
         yield from _describe(first)
         return
-    noun = "job" if first.job_id else "run" if first.run_id else "occurrence"
+    noun = "job" if first.job_id else "run" if first.run_id else "scheduled run"
     names = abbreviate(list(dict.fromkeys(item.name for item in group)))
     work = f"{first.namespace}/{first.task or first.endpoint}" if first.job_id else names
-    reason = f" ({first.advice.reason})" if first.advice.reason else ""
     count = plural(sum(item.count for item in group), noun)
-    yield Bad(f"{count} of {work}, due {first.at} to {group[-1].until}: {first.state}{reason}.")
+    yield Bad(f"{count} of {work}, due {first.at} to {group[-1].until}: {outstanding_text.outcome(first.advice)}.")
     yield f"For each: {first.advice.verdict_text}"
     rows = Counter(row for item in group if item.advice for row in item.advice.assessment.rows)
     yield from (f"- {row}" for row, times in rows.items() if times >= len(group))

@@ -76,5 +76,5 @@ async def test_recover_covers_each_run_and_occurrence():
         wanted |= {(name, minutes[first] + n) for n in range(item.count)} if first else {item.key}
     # A backfill cannot run while the run that blocked it may be running, so those skips are only counted.
     assert wanted - asked == {("demo/stuck", 2), ("demo/stuck", 3)}
-    assert "demo/stuck: 2 occurrences skipped" in person.summary
+    assert "demo/stuck: 2 scheduled runs skipped" in person.summary
     assert (asked - wanted, person.code) == (set(), 1)

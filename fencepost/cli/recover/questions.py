@@ -50,6 +50,7 @@ class Item[T]:
         doubted: the dependants that its success starts, although another run may have done their work.
         canceller: the sentence on who cancelled it and why, if anyone did.
         is_edited: it can run under either of two definitions.
+        is_partly_done: a person has reported that, so only an override runs it.
         stands_alone: it gets a question of its own.
         runs_alone: an answer for a group cannot run it.
     """
@@ -66,6 +67,7 @@ class Item[T]:
     doubted: Sequence[str] = ()
     canceller: str | None = None
     is_edited: bool = False
+    is_partly_done: bool = False
     stands_alone: bool = False
     runs_alone: bool = False
 
@@ -192,7 +194,9 @@ def _leave_for_later[T](session: Session, topic: Topic[T], items: Sequence[Item[
     session.dialog.show("Left for later.")
     if not session.is_operator:
         session.refer_to_operator()
-    if items[0].obstacle:  # the cautions do not name the work
+    if items[0].is_partly_done:
+        session.partly_done[items[0].subject.key] = topic.describe_partly(items[0])
+    elif items[0].obstacle:  # the cautions do not name the work
         session.refer(topic.headline(items[:1]), items[0].verdict, *items[0].all_cautions, *items[0].obstacle)
     return []
 

@@ -69,11 +69,11 @@ def describe_cited_runs(session: Session, reasons: Sequence[ReasonForm], *, is_s
             )
 
 
-def describe_errors(run: ShowForm) -> Iterator[Part]:
+def describe_errors(run: ShowForm, label: str) -> Iterator[Part]:
     """Yield all that is stored of each distinct error, oldest first."""
     numbers = {each.tail: each.n for each in run.attempts if each.tail}
     for tail, number in numbers.items():
-        yield "The end of its output:" if len(run.attempts) == 1 else f"The end of the output of attempt {number}:"
+        yield f"The end of the output of {label if len(run.attempts) == 1 else f'attempt {number} of {label}'}:"
         yield from quote(tail.rstrip().splitlines())
 
 

@@ -27,6 +27,7 @@ from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.undecided import refresh_runs
 from fencepost.cli.recover.wording import (
+    DONE_MEANS,
     ONCE_GUIDE,
     OVERRIDES,
     RESTORE_GUIDE,
@@ -68,7 +69,7 @@ from fencepost.models.rerun.marks import OUTDATED, Mark
 from fencepost.models.runs import RERUN, RerunBody, ShowForm
 from fencepost.models.wording import abbreviate
 from fencepost.runner.ids import job_id
-from fencepost.worker.protocol import INTERRUPTED, PERMANENT
+from fencepost.worker.protocol import PERMANENT
 
 _TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succeeded", "needs_attestation", "uncertain"})
 """The refusals of an answer that another change has overtaken."""
@@ -149,16 +150,8 @@ class RunTopic:
             advice = self._listed[number - 1].advice
             if needs_its_schedule(run) and not (advice and advice.action):
                 names.add(schedule_of(run))
-        return {name for name in names if self._is_deleted(name)}
-
-    def _is_deleted(self, name: str) -> bool:
-        try:
-            self._session.read(api.schedules(schedule=name))
-        except NoResponse:
-            raise
-        except Failure as error:
-            return error.code == "schedule_deleted"
-        return False
+        replies = {name: self._session.try_read(api.schedules(schedule=name)) for name in names}
+        return {name for name, each in replies.items() if isinstance(each, Failure) and each.code == "schedule_deleted"}
 
     def _has_left_group(self, number: int, run: ShowForm) -> bool:
         """A run that was launched again since it was listed may have failed in another way."""
@@ -189,6 +182,7 @@ class RunTopic:
             cautions=cautions,
             obstacle=(SCHEDULE_IS_DELETED,) if is_deleted else tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
+            is_partly_done=run.repeats == PARTLY_DONE,
             runs_alone=has_twin or _raised_permanent_error(run),
             awaits_run=awaited.run_id if awaited else None,
             doubted=doubted_dependants(run.reasons or ()),
@@ -223,6 +217,8 @@ class RunTopic:
             yield "The task raised PermanentError, so it expects to fail again."
         elif runs[0].state == "Failed":
             yield "Fix the cause before you run the work again."
+        elif runs[0].state == "Skipped" or runs[0].never_launched:
+            yield DONE_MEANS
         if is_permanent and len(runs) > 1:
             yield f"Run these again one at a time, or with --permanent; see {OVERRIDES}. To preview that:"
             rerun = BulkAction(verb="rerun", filters=(*self._work.filters, "--permanent"))
@@ -231,13 +227,12 @@ class RunTopic:
             yield f'One answer cannot run these, so choose "{EACH}" to run any.'
 
     def _introduce_one(self, run: ShowForm) -> Iterator[Part | Detail]:
-        yield from (f"It {last.interruption}." for last in run.attempts[-1:] if last.reason == INTERRUPTED)
         yield from filter(None, [describe_withdrawal(run)])
         yield from describe_run(self._session, run, self._arguments[run.run_id])
         errors = run.errors
-        output = list(describe_errors(run))
+        output = list(describe_errors(run, "this run"))
         if not (run.attempts and run.attempts[-1].tail):
-            output += describe_output(self._session, run, "The end of its output:")
+            output += describe_output(self._session, run, "The end of the output of this run:")
         if len(errors) > 1:
             yield Detail(output)
             yield from ("Its attempts had these errors, oldest first:", *quote(errors))
@@ -258,7 +253,7 @@ class RunTopic:
         yield from quote(errors)
         # Two groups can have the same message, raised at different lines or with different causes.
         if any("\n" in each.tail for each in runs[0].attempts):
-            yield Detail([f"As stored, for {first}:", *describe_errors(runs[0])])
+            yield Detail(list(describe_errors(runs[0], first)))
         if review.has_truncated_error(runs[0]):
             yield review.TRUNCATED
 
@@ -365,7 +360,7 @@ class RunTopic:
 def _list_cautions(run: ShowForm) -> list[str]:
     if (work := run.outstanding) and review.is_blocked_by_period(run):  # its rows name the holder
         return [*work.assessment.rows, *filter(None, [f"{work.guidance} {work.next_step}".strip()])]
-    return [*filter(None, [review.describe_period(run)]), *review.describe_doubts(run), *review.describe_rerun(run)]
+    return [*filter(None, [review.describe_period(run)]), *review.describe_evidence(run)]
 
 
 def _is_disproved(run: ShowForm) -> bool:

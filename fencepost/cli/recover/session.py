@@ -15,7 +15,7 @@ from fencepost.client import api
 from fencepost.client.sync import Client
 from fencepost.conditions import health
 from fencepost.config.nearest import quoted
-from fencepost.errors import Failure, InputError, Uncertain
+from fencepost.errors import Failure, InputError, NoResponse, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.common import NAME_FORM, ActionForm
 from fencepost.models.runs import ShowForm
@@ -117,6 +117,15 @@ class Session:
 
     def read[T](self, call: Read[T]) -> T:
         return self.client.read(call).value
+
+    def try_read[T](self, call: Read[T]) -> T | Failure:
+        """Return the value, or the cluster's refusal. Raises NoResponse."""
+        try:
+            return self.read(call)
+        except NoResponse:
+            raise
+        except Failure as refusal:
+            return refusal
 
     def read_workers(self) -> StatusForm:
         """Return a status of which only the workers are current. A whole one costs far more during an outage."""

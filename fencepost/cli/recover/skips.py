@@ -13,7 +13,14 @@ from fencepost.cli.recover.questions import Item
 from fencepost.cli.recover.run_details import describe_cited_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.undecided import list_unconfirmed
-from fencepost.cli.recover.wording import OVERRIDES, RESTORE_GUIDE, describe_answer, describe_skip, describe_undo
+from fencepost.cli.recover.wording import (
+    DONE_MEANS,
+    OVERRIDES,
+    RESTORE_GUIDE,
+    describe_answer,
+    describe_skip,
+    describe_undo,
+)
 from fencepost.cli.text import outstanding_text
 from fencepost.client import api
 from fencepost.client.chain_rules import doubted_dependants
@@ -28,6 +35,7 @@ from fencepost.models.outstanding.outstanding_work import OutstandingForm
 from fencepost.models.outstanding.resolutions import DONE, RESOLVE_RANGE, Outcome, ResolveRangeBody
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.rerun.marks import OUTDATED
+from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, Assessment
 from fencepost.models.runs import RangeForm
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
@@ -57,7 +65,7 @@ class Span(NamedTuple):
 
     @property
     def label(self) -> str:
-        return f"{plural(self.size, 'occurrence')} of {schedule_of(self.skip)}, due {self.times}"
+        return f"{plural(self.size, 'scheduled run')} of {schedule_of(self.skip)}, due {self.times}"
 
     @property
     def selector(self) -> str:
@@ -135,6 +143,14 @@ def _lacks_upstream(preview: BackfillForm) -> bool:
     return {each.why for each in preview.left} == {NOT_SUCCEEDED}
 
 
+def _describe_verdict(skip: RangeForm, doubt: Assessment) -> str:
+    """Nothing started for a time that the overlap policy skipped, so name the only way in which its work can be done."""
+    is_only_doubt = {(each.kind, each.dependants) for each in doubt.reasons} == {("overlapping", ())}
+    if skip.reason == "overlap" and doubt.verdict == MAY_HAVE_RUN and is_only_doubt:
+        return "It was not started, but its work may have run, wholly or in part, within another run."
+    return doubt.describe()
+
+
 class SkipTopic:
     """The `Topic` of a schedule's occurrences that were skipped for the same reason."""
 
@@ -165,12 +181,9 @@ class SkipTopic:
 
     def _undecided(self, span: Span, numbers: Sequence[int]) -> list[int]:
         """Return those that have no run, and no resolution other than the listed one, which a worker has contradicted."""
-        try:
-            preview = self._session.read(api.preview_resolution(span.resolution(DONE)))
-        except NoResponse:
-            raise
-        except Failure as refusal:
-            self._session.refer(f"{span.label}, cannot be decided now: {refusal}")
+        preview = self._session.try_read(api.preview_resolution(span.resolution(DONE)))
+        if isinstance(preview, Failure):
+            self._session.refer(f"{span.label}, cannot be decided now: {preview}")
             return []
         contradicted = span.skip.resolution.outcome if span.skip.resolution else None
         parts = [each for each in preview.changed if each.replaces in {None, contradicted}]
@@ -201,9 +214,9 @@ class SkipTopic:
             yield Item(
                 subject=Subject(number, schedule_of(span.skip), None, own.first, own.last),
                 work=own,
-                cells=[own.times if own.size == 1 else f"{own.times} ({own.size} occurrences)"],
+                cells=[own.times if own.size == 1 else f"{own.times} ({own.size} runs)"],
                 version=own.mark,
-                verdict=doubt.describe(),
+                verdict=_describe_verdict(span.skip, doubt),
                 count=own.size,
                 cautions=cautions,
                 obstacle=obstacle,
@@ -221,12 +234,9 @@ class SkipTopic:
         cannot_run = f"{span.label}, cannot be run from here."
         if span.skip.resolution:  # only a reported success contradicts the resolution of a skip
             return BackfillForm(creates=[], left=[]), [cannot_run]
-        try:
-            preview = self._session.read(api.preview_backfill(span.backfill()))
-        except NoResponse:
-            raise
-        except Failure as refusal:
-            paragraph = [f"{cannot_run} {as_sentence(refusal.summary)}"]
+        preview = self._session.try_read(api.preview_backfill(span.backfill()))
+        if isinstance(preview, Failure):
+            paragraph = [f"{cannot_run} {as_sentence(preview.summary)}"]
             if span.first != span.skip.scheduled_for and span.size > MAX_LISTED:
                 paragraph = [f"{cannot_run} Once the earlier ones are settled, the next call offers {MAX_LISTED} more."]
             return BackfillForm(creates=[], left=[]), paragraph
@@ -252,32 +262,29 @@ class SkipTopic:
 
     def headline(self, items: Sequence[Item[Span]]) -> Part:
         skip, count = items[0].work.skip, sum(each.count for each in items)
-        return Bad(f"{schedule_of(skip)} skipped {plural(count, 'occurrence')}, because {describe_skip(skip.reason)}.")
+        return Bad(f"{schedule_of(skip)} skipped {plural(count, 'run')}, because {describe_skip(skip.reason)}.")
 
     def introduce(self, items: Sequence[Item[Span]]) -> Iterator[Part]:
         if len(items) == 1:
             yield f"  due {items[0].work.times}"
         if not items[0].obstacle:
-            yield 'Answer "done" only if a person or another run did this work.'
+            yield DONE_MEANS
 
     def describe_partly(self, item: Item[Span]) -> str:
         return (
-            f"{item.work.label}, is partly done. A backfill would repeat that part. Do the rest by hand, and then"
+            f"{item.work.label}, is partly done. Running it would repeat that part. Do the rest by hand, and then"
             f" record that with `{format_resolve(item.work.selector)}`."
         )
 
     def pools_of(self, items: Sequence[Item[Span]]) -> list[str]:
-        try:
-            return [each.pool for each in self._session.read(api.schedules(schedule=schedule_of(items[0].work.skip)))]
-        except NoResponse:
-            raise
-        except Failure:  # it has just been deleted, which the answer will show
-            return []
+        schedules = self._session.try_read(api.schedules(schedule=schedule_of(items[0].work.skip)))
+        # It may just have been deleted, which the answer will show.
+        return [] if isinstance(schedules, Failure) else [each.pool for each in schedules]
 
     def describe_change(self, old: Item[Span], new: Item[Span]) -> str:
         if new.obstacle and not old.obstacle:
             return "The work can no longer be run."
-        return "The occurrences, their schedule, a manual run or a dependant changed; `fencepost events` shows how."
+        return "The skipped runs, their schedule, a manual run or a dependant changed; `fencepost events` shows how."
 
     def send(self, items: Sequence[Item[Span]], answer: Answer) -> list[int]:
         marks = {each.number: each.work.mark for each in items}

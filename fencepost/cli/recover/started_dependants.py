@@ -91,12 +91,10 @@ def _ask_about_one(session: Session, dialog: Dialog) -> str:
 
 
 def _is_undecided(session: Session, work: _Occurrences) -> bool:
-    try:
-        return chain_rules.is_undecided(session.read(chain_rules.preview_dependant(*work)))
-    except NoResponse:
-        raise
-    except Failure:  # a needless question is safer than a repeat
-        return True
+    preview = session.try_read(chain_rules.preview_dependant(*work))
+    return isinstance(preview, Failure) or chain_rules.is_undecided(
+        preview
+    )  # a needless question is safer than a repeat
 
 
 def _record_as_done(session: Session, work: _Occurrences, because: str) -> bool:

@@ -58,8 +58,6 @@ def _check_scope(session: Session) -> None:
 
 def _introduce(session: Session) -> Iterator[Part]:
     yield "Nothing changes until you answer. Enter leaves a question for later, and Ctrl-C is safe at any time."
-    if session.recovery is not None:
-        yield f"To confirm that work has stopped, this uses the recovery credential {session.recovery.label}."
     if (namespaces := session.own.caller.namespaces) is not None:
         yield f"Your credential shows only these namespaces: {', '.join(namespaces)}."
     status = session.read(api.status())

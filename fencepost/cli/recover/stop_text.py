@@ -18,6 +18,10 @@ from fencepost.models.runs import AttemptInFull, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 
 _NOUNS: Final = {IN_PROCESS: "Python task", "task": "Python task", "pod": "pod", "remote": "remote job"}
+_RESTART_WARNING: Final = Warn(
+    "Warning: a start kills any job whose supervisor process has died, and a restart interrupts Python tasks."
+    " If a job must finish, look for its processes first."
+)
 _IN_PROCESS_ID: Final = re.compile(r"process ([0-9]+)")
 _POD_ID: Final = re.compile(r"[^/]+/([^/]+)/[^/]+")
 """The execution IDs of an in-process task, and of a pod: NAMESPACE/POD/UID."""
@@ -49,6 +53,9 @@ def describe_group(
     yield from _describe_events(rows)
     if may_settle_by_restart(situation, rows):
         yield from _advise_restart(situation, rows)
+    elif situation.kind == IN_PROCESS and _awaits_report(situation, rows):
+        advice = f"Unless the host is gone, start {_name_workers(rows)} again, whose report shortens this check"
+        yield Detail([f'{advice}; then choose "check again".', _RESTART_WARNING])
     if situation.never_launched:
         yield "Proved: the worker's own record shows that it never launched this work. Check that it has restarted."
     elif situation.is_proved:
@@ -104,7 +111,7 @@ def describe_subject(situation: Situation, rows: Sequence[UnknownForm]) -> Part:
 def explain_further_question(situation: Situation, rows: Sequence[UnknownForm]) -> str:
     why = "a command can outlive its worker" if situation.kind == COMMAND else "its check can differ"
     return (
-        f"You have attested other work {_describe_place(rows)}. This work needs its own answer, because {why}."
+        f"You have confirmed the stop of other work {_describe_place(rows)}. This work needs its own answer, because {why}."
         " If your evidence also covers it, as a destroyed host does for its processes, give that evidence again."
     )
 
@@ -123,8 +130,15 @@ def must_kill_live_worker(situation: Situation, rows: Sequence[UnknownForm]) -> 
     return situation.is_in_contact and situation.kind != COMMAND and not runs_elsewhere(rows[0])
 
 
-def may_settle_by_restart(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
+def _awaits_report(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
+    """Return whether the worker is silent, and a restart would make it report on this work."""
     if situation.is_in_contact or situation.was_examined or situation.is_proved or situation.never_launched:
+        return False
+    return any(row.reason != "incarnation_replaced" for row in rows)
+
+
+def may_settle_by_restart(situation: Situation, rows: Sequence[UnknownForm]) -> bool:
+    if not _awaits_report(situation, rows):
         return False
     # A task whose start was not reported may be isolated. A restarted worker also confirms the exit of idempotent work.
     is_recoverable = recovery_advice(rows[0]).restart_resolves or situation.kind == "task"
@@ -177,10 +191,7 @@ def _advise_restart(situation: Situation, rows: Sequence[UnknownForm]) -> Iterat
     else:
         advice = f"Unless the host is gone, first start {_name_workers(rows)} again."
     yield f'{advice} That usually settles this within a minute; then choose "check again".'
-    yield Warn(
-        "Warning: a start kills any job whose supervisor process has died, and a restart interrupts Python tasks."
-        " If a job must finish, look for its processes first."
-    )
+    yield _RESTART_WARNING
 
 
 def _describe_check(

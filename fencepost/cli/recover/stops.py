@@ -78,7 +78,7 @@ def _ask_about_host(session: Session, account: Account, rows: Sequence[UnknownFo
         return []
     dialog = _dialog_about(session, rows)
     choices = {
-        YES: "I have checked, and will attest that all this work has stopped",
+        YES: "I have checked, and confirm that all this work has stopped",
         NO: "it is up, or I am not sure; show how to check each kind of work",
     }
     screen = [session.take_heading(), *stop_text.describe_host(host, rows)]
@@ -153,7 +153,7 @@ def _ask_about_group(
     session: Session, account: Account, situation: Situation, rows: Sequence[UnknownForm], screen: Screen
 ) -> Sequence[UnknownForm]:
     """Return the attempts about which not to ask again."""
-    choices = {YES: "I have checked, and will attest it (confirm it in my name)", NO: "leave it as it is"}
+    choices = {YES: "I have checked, and confirm it in my name", NO: "leave it as it is"}
     if len(rows) > 1:
         choices[SOME] = "answer for only some of them"
     choices[CHECK_AGAIN] = "see whether a worker has reported"
@@ -175,16 +175,15 @@ def _ask_about_group(
 def _take_testimony(session: Session, account: Account, dialog: Dialog, statement: str) -> Testimony | None:
     dialog.show(
         "",
-        f"With the recovery credential {account.label}, you state:",
+        f"With the credential {account.label}, you state:",
         Warn(f'  "{statement}"'),
-        "This cannot be undone. It does not stop the job, cancel its permit or undo its effects. If it is wrong, work"
-        " can run twice.",
+        "This cannot be undone. It does not stop the job or undo its effects. If it is wrong, work can run twice.",
     )
     attester = session.attester or dialog.ask_text(Kind.ATTESTER, "Your name:")
     if attester is None:
         return None
     evidence = dialog.ask_text(Kind.EVIDENCE, "What did you check, and what did you see?")
-    if evidence is None or not dialog.confirm(YES, f"attest this as {attester}"):
+    if evidence is None or not dialog.confirm(YES, f"confirm this as {attester}"):
         return None
     session.attester = attester
     return Testimony(attester, statement, evidence)
@@ -199,7 +198,7 @@ def _attest(
     while rows := [row for row in shown if row not in attested]:
         listed = list_unconfirmed(session)
         if changes := list(_describe_changes(rows, listed)):
-            session.dialog.show(Warn("Not attested, because this changed while you were answering:"), *changes)
+            session.dialog.show(Warn("Not confirmed, because this changed while you were answering:"), *changes)
             return attested
         if refusals:
             if not _ask_to_retry(session, account, refusals, testimony):
@@ -225,11 +224,11 @@ def _describe_changes(shown: Sequence[UnknownForm], listed: Sequence[UnknownForm
     for old in shown:
         new = current.get(_identify(old))
         if new is None:
-            yield f"- Run {old.run_id} no longer needs it: its worker has reported, or a colleague has attested it."
+            yield f"- Run {old.run_id} no longer needs it: its worker has reported, or a colleague has confirmed its stop."
         elif (new.row_revision, new.restored) != (old.row_revision, old.restored):
             yield f"- Run {old.run_id} has a new report or state: {new.why}."
         elif not _requested_starts(new) <= _requested_starts(old):
-            yield f"- Attesting run {old.run_id} would now start work that was not listed."
+            yield f"- Confirming the stop of run {old.run_id} would now start work that was not listed."
 
 
 def _requested_starts(row: UnknownForm) -> set[str]:
@@ -242,14 +241,14 @@ def _send(session: Session, account: Account, request: Attestation) -> Failure |
     """Return the refusal, if any."""
     rows = request.rows
     work = f"{plural(len(rows), 'run')} ({abbreviate(sorted(set(map(printed_name, rows))))})"
-    with session.changing(f"the attestation of {work}"):
+    with session.changing(f"your answer for {work}"):
         try:
             account.client.change(request.call, session.new_key())
         except NoResponse:
             raise
         except Failure as refusal:
             return refusal
-        session.record(f"Attested as stopped: {work}.")
+        session.record(f"Confirmed as stopped: {work}.")
     session.attested.update(row.run_id for row in rows)
     session.has_queued_work |= any(row.will_retry for row in rows)
     return None
@@ -271,7 +270,7 @@ def _ask_to_retry(
     paragraphs: list[list[Part]] = []
     for request, refusal in refusals:
         runs = abbreviate([row.run_id for row in request.rows])
-        paragraph: list[Part] = [Warn(f"Not attested ({runs}): {refusal.summary.removesuffix('.')}.")]
+        paragraph: list[Part] = [Warn(f"Not confirmed ({runs}): {refusal.summary.removesuffix('.')}.")]
         is_awaited = refusal.code in {"still_alive", "in_contact"} and _are_workers_unseen(session, request)
         if is_awaited:
             paragraph.append(_AWAITS_WORKERS)
@@ -285,7 +284,7 @@ def _ask_to_retry(
         paragraphs.append([*paragraph, f"See {_GUIDE}."])
     session.dialog.show("If the work has only just stopped, Fencepost can take a minute to accept that.")
     dialog = _dialog_about(session, (row for request, _ in refusals for row in request.rows))
-    if dialog.choose(Kind.RETRY_ATTESTATION, "What now?", {TRY_AGAIN: "send the same attestation"}) != LATER:
+    if dialog.choose(Kind.RETRY_ATTESTATION, "What now?", {TRY_AGAIN: "send the same answer"}) != LATER:
         return True
     for paragraph in paragraphs:
         session.refer(*paragraph)

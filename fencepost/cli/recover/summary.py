@@ -63,7 +63,7 @@ def list_remaining(session: Session) -> list[str]:
         work = work_of(group).name
         for item in group:
             noun, what = _describe_item(session, item)
-            counts[item.name if noun == "occurrence" else work, noun, what] += item.count
+            counts[work if item.run_id else item.name, noun, what] += item.count
     counted = [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
     return [*(f"- {advice}" for advice in session.partly_done.values()), *counted]
 
@@ -73,7 +73,7 @@ def _describe_item(session: Session, item: DecisionForm) -> tuple[str, str]:
     if item.cause == "contradicted":
         return "resolution", "contradicted by a worker"
     if item.run_id is None:
-        return "occurrence", "skipped"
+        return "scheduled run", "skipped"
     if item.state == "Failed" and item.run_id in session.rerun_failures:
         return "run", _describe_failed_rerun(session, item.run_id)
     return "run", "stopped without a result" if item.state == "Quiesced" else item.state.lower()
@@ -92,7 +92,6 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
     yield ""
     if remaining:
         yield from (Warn("Still needs a person:"), *_first_lines(remaining))
-        yield f"To continue, run `{session.scope.command}` again."
     else:
         yield Good(f"Nothing{session.scope.name and f' in {session.scope.name}'} awaits a decision.")
     is_reported = any(each.name in _ASKED_ABOUT or each.finding.awaits_decision for each in needing_action(status))
@@ -115,6 +114,8 @@ def describe_rest(session: Session, status: StatusForm, remaining: list[str]) ->
         yield from ("", "`fencepost status` also reports:", *_first_lines(lines))
     if session.has_queued_work:
         yield from ("", "Queued work can still fail. Check `fencepost status` once it has had time to run.")
+    if remaining:
+        yield from ("", f"To continue, run `{session.scope.command}` again.")
 
 
 def _list_unfinished(session: Session) -> Iterator[str]:

@@ -13,10 +13,11 @@ from fencepost.models.outstanding.resolve_commands import format_resolve
 OVERRIDES: Final = cite("docs/jobs/run-work-again.md#overrides")
 ONCE_GUIDE: Final = cite("docs/jobs/once.md#a-second-run")
 RESTORE_GUIDE: Final = cite("docs/incidents/disaster-recovery.md#after-the-restore")
+DONE_MEANS: Final = 'Answer "done" only if a person or another run did this work.'
 _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "overlap": "an earlier run had not finished",
     "queue_full": "too many runs were already waiting",
-    "superseded": "a later occurrence took the place in the queue",
+    "superseded": "a later run took the place in the queue",
     "missed_window": "the latest time to start had passed",
     "frozen": "the schedule was edited while the cluster was frozen",
     "not_succeeded": "the schedule before it had not succeeded",
@@ -26,7 +27,7 @@ _SKIP_REASONS: Final[Mapping[str | None, str]] = {
     "pruned": "the record of that period was pruned",
     "earlier_definition": "an earlier definition covered that period",
     "period_held": "its period was held, or possibly held",
-    "period_omitted": "an edit left its period without an occurrence",
+    "period_omitted": "an edit left its period without a run",
     "no_business_day": "there was no business day within 31 days",
     "partly_paused": "a pause covered only one of its scheduled and its shifted time",
     "shift_removed": "`shift` or the schedule was removed while it waited for a business day",

@@ -40,11 +40,14 @@ def describe(form: OutstandingForm, lead: str) -> Iterator[Part]:
     yield from (f"- {row}" for row in (*form.assessment.rows, steps, form.range_warning) if row)
 
 
-def headline(form: OutstandingForm) -> str:
+def outcome(form: OutstandingForm) -> str:
     reason = f" ({describe_reason(form.reason)})" if form.reason else ""
-    outcome = _WITHOUT_RESULT.get(form.state, f"{form.state}{reason}")
+    return _WITHOUT_RESULT.get(form.state, f"{form.state}{reason}")
+
+
+def headline(form: OutstandingForm) -> str:
     due = form.at if form.until is None else f"{form.at} to {form.until}, {form.count:,} times"
-    return f"{form.name}, due {due}: {outcome}."
+    return f"{form.name}, due {due}: {outcome(form)}."
 
 
 def arguments(form: OutstandingForm) -> Iterator[Part]:

@@ -52,9 +52,10 @@ def run(details: ShowForm, job: JobForm | None = None) -> Page:
         page += ["", *earlier]
     page += _attempts_section(details)
     if details.outstanding:
-        is_period_skip = details.period and details.period.verdict  # which is outstanding even if it is not required
-        lead = "It is outstanding." if is_period_skip else "It is required, and outstanding."
-        page += ["", *outstanding_text.describe(details.outstanding, lead)]
+        page += [
+            "",
+            *outstanding_text.describe(details.outstanding, "It stays listed until it succeeds or you decide on it."),
+        ]
         page += outstanding_text.arguments(details.outstanding)
         page += outstanding_text.commands(details.outstanding)
     if queued := list(preview_queues([details])):

@@ -125,7 +125,7 @@ class Question:
         """Sentences that a person must read before any answer."""
         if self.run is None:
             return []
-        cautions = [*review.describe_doubts(self.run), *review.describe_rerun(self.run)]
+        cautions = review.describe_evidence(self.run)
         if self.run.definition_changed:
             cautions.append("A rerun keeps its earlier definition; to use the current one, open the run.")
         return cautions

@@ -173,7 +173,9 @@ def _describe_result(attempt: AttemptInFull) -> str:
     """Return the attempt's nonzero exit code, HTTP status or reason as text."""
     if attempt.exit_code:
         return f"exit {attempt.exit_code}"
-    return f"HTTP {attempt.http_status}" if attempt.http_status else (attempt.reason or "").replace("_", " ")
+    if attempt.http_status:
+        return f"HTTP {attempt.http_status}"
+    return "the task raised an exception" if attempt.reason == "raised" else (attempt.reason or "").replace("_", " ")
 
 
 def typical_duration(rows: Sequence[AnyRun]) -> str | None:

@@ -148,10 +148,10 @@ def test_a_killed_task_despite_early_input_and_ctrl_c(tmp_path):
             assert person.finish() == 1
         assert len(cluster.json("unknown")) == 1
         with recover(cluster) as person:
-            person.expect(str(cluster.dir / "recovery.toml"))
             person.expect("Known: the worker process")
             person.expect("stopped? [")
             attest(person)
+            assert str(cluster.dir / "recovery.toml") in person.screen
             person.answer("done? [", "r")
             person.expect("How do you know")
             person.type("wait\x03")

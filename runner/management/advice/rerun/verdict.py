@@ -22,10 +22,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.rerun.verdicts import MAY_HAVE_RUN, NEVER_LAUNCHED, SUCCEEDED, Assessment, ReasonForm
+from fencepost.models.status.interruptions import describe_interruption, reported_stop_cause
 from fencepost.models.wording import MAX_NAMED, abbreviate, plural
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import EXIT
 from fencepost.runner.checkpoint.states.completion import left_work_in_flight, reported_result
+from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.repeats import asked_by_undeclared_list, gave_up
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables.rerun.nearby_runs import RunSummary
@@ -39,6 +41,12 @@ _OWN_FAILURES: Final = frozenset({EXIT, "raised", "remote", PERMANENT, None})
 _SIGNAL_EXIT: Final = 128
 """A shell exits with a higher code if a signal killed its command."""
 _FAILED: Final = "failed"
+_RESULTS: Final = {
+    RunState.SUCCEEDED: "succeeded",
+    RunState.FAILED: _FAILED,
+    RunState.CANCELLED: "was cancelled",
+    RunState.QUIESCED: "was recorded as stopped without a result",
+}
 
 
 class OtherRun(NamedTuple):
@@ -143,9 +151,12 @@ def _name_run(kind: OtherRunKind, run: RunSummary, *, has_other_params: bool = F
         ended_ms = run.succeeded_ms or ended_ms  # its report can arrive long afterwards
     at = None if ended_ms is None else _format_time(ended_ms)
     state = run.state.value
-    result = "succeeded" if run.state is RunState.SUCCEEDED else f"became {state}"
+    if at:
+        result = f"{_RESULTS.get(run.state, f'became {state}')} at {at}"
+    else:
+        result = "may still be running" if run.state is RunState.UNKNOWN else f"is {state}"
     facts = (
-        f"{kind.capitalize()} run {run.run_id} " + (f"{result} at {at}" if at else f"is {state}"),
+        f"{kind.capitalize()} run {run.run_id} {result}",
         run.is_resolved_done and "resolved as done",
         has_other_params and "with other parameters",
     )
@@ -237,7 +248,8 @@ def _own_attempts(evidence: Evidence) -> Iterator[ReasonForm]:
         numbers.setdefault(_describe_ending(attempt), []).append(attempt.n)
     if numbers and not evidence.is_idempotent:
         for ending, alike in numbers.items():
-            subject = f"Attempt{'s' * (len(alike) > 1)} {abbreviate(list(map(str, alike)))}"
+            several = "Each of attempts" if ending.startswith("was ") else "Attempts"
+            subject = f"{several if alike[1:] else 'Attempt'} {abbreviate(list(map(str, alike)))}"
             code = "attempt_failed" if ending == _FAILED else "attempt"
             yield ReasonForm(code, f"{subject} {ending}.", attempt=alike[-1], count=len(alike))
     elif numbers.keys() - {_FAILED}:
@@ -250,13 +262,14 @@ def _has_succeeded(attempt: Attempt) -> bool:
 
 
 def _describe_ending(attempt: Attempt) -> str:
-    """Return a predicate that suits one attempt or several."""
     was_stopped = attempt.state is not AttemptState.FAILED
     was_signalled = attempt.exit_code is not None and not 0 <= attempt.exit_code <= _SIGNAL_EXIT
+    is_interrupted = attempt.reason == INTERRUPTED and attempt.started_ms is not None
+    stop_cause = reported_stop_cause(reports_of(attempt)) if is_interrupted else None
     endings = {
         "reported success": _has_succeeded(attempt),
         "left background work, which was stopped and may be incomplete": attempt.failure_kind == BACKGROUND,
-        "stopped for a timeout or a shutdown": attempt.reason == INTERRUPTED and attempt.started_ms is not None,
+        describe_interruption(stop_cause): is_interrupted,
         "reported a failure while being stopped": was_stopped and reported_result(attempt) == _FAILED,
         "stopped without a result": was_stopped,
         "gave up when asked to stop": gave_up(attempt),

@@ -142,7 +142,7 @@ def test_the_next_call_continues_after_any_interruption(required, step, fault):
 
 def test_skips_wait_until_their_blocker_is_confirmed_as_stopped():
     site, _ = lost_payout()
-    assert "3 occurrences skipped" in Person(site.voter, "").summary
+    assert "3 scheduled runs skipped" in Person(site.voter, "").summary
 
 
 def test_skips_are_offered_after_a_restarted_worker_settled_the_run():
@@ -274,7 +274,9 @@ def test_the_next_call_keeps_a_run_that_is_partly_done_out_of_its_group():
     assert mails(site) == [0, 1, 3, 4]
     assert [each.run_id for each in second.prompts[-1].subjects] == [partly.run_id]
     assert '"sent to the first recipient".' in second.screen
-    assert "A rerun would repeat the part that was done." in second.screen
+    assert second.screen.count("reported as partly done") == 1
+    assert f"(run {partly.run_id}) is partly done" in second.summary
+    assert "1 run failed" not in second.summary
     (mark,) = (each["run"]["mark"] for each in earlier if each["run_id"] == partly.run_id)
     assert asyncio.run(site.cli(f"fencepost rerun {partly.run_id} --as-of {mark}")).code == 1
     assert mails(site) == []
@@ -457,6 +459,7 @@ def test_the_run_that_caused_skips_is_described_as_work_for_another_time():
     site, run_id = lost_payout()
     question = Person(site.voter, *ATTEST, *DONE, "").screen.partition("What was skipped")[2]
     assert question.index(f"Overlapping run {run_id}") < question.index(f"Run {run_id} was for another time")
+    assert ("not started" in question, "may have run" in question, "Quiesced" in question) == (True, True, False)
 
 
 def test_a_large_group_is_sorted_and_offers_a_trial():

@@ -162,7 +162,7 @@ def varied_outage():
 def test_failures_that_are_not_outstanding_are_found_too(own):
     summary = Person(varied_outage().voter, *["q"] * (not own), **own).summary
     assert "task pay in demo: 21 runs failed." in summary
-    assert "demo/c15: 2 occurrences skipped." in summary
+    assert "demo/c15: 2 scheduled runs skipped." in summary
 
 
 @pytest.mark.parametrize("change", [None, "manual run", "failed rerun", "resolution", "edit"])

@@ -59,7 +59,7 @@ def test_the_check_of_a_dead_worker_does_not_cover_the_command_that_outlives_it(
     assert of_command.index("first start worker fleet") < of_command.index("Warning:") < of_command.index("grep")
     assert f"FENCEPOST_RUN_ID={runs['export']}" in of_command
     assert "ps -fp 4711" in of_tasks
-    assert "first start" not in of_tasks
+    assert ("settles this" in of_tasks, "start worker fleet again" in of_tasks) == (False, True)
     assert (quiesced(owner, runs), retired(owner), person.code) == ({"pay", "refund"}, set(), 1)
 
 
@@ -162,7 +162,7 @@ def test_a_proof_covers_only_its_own_attempt():
     owner, runs = serve(lost_worker(a={}, b={}))
     owner.owner.commit(report(Quiet, runs["a"], evidence="the host has rebooted"))
     screen = Person(owner, "n", *ATTEST, *ATTEST_AGAIN, "q").screen.partition("gone? [")[2]
-    unproved, _, proved = screen.partition("Attested as stopped")
+    unproved, _, proved = screen.partition("Confirmed as stopped")
     assert "Proved:" not in unproved
     assert runs["a"] not in unproved
     assert "Proved:" in proved
@@ -203,8 +203,8 @@ def test_a_second_question_on_a_host_says_why_and_each_prompt_names_its_work():
     first, second = Person(owner, "n", *ATTEST, "q").screen.split("Type yes")
     assert "Unless the host is gone" in first
     assert "pid,lstart,args" in first
-    assert "You have attested" not in first
-    assert "You have attested other work on host web-1" in second
+    assert "You have confirmed" not in first
+    assert "You have confirmed the stop of other work on host web-1" in second
     on_small_terminal = Person(owner, "q", rows=10).screen
     assert "2 Python tasks on host web-1: demo/pay, demo/refund.\nHave all 2 stopped?" in on_small_terminal
 

@@ -387,7 +387,7 @@ def test_a_dependant_that_is_partly_done_is_not_asked_about_again_or_counted_twi
     person = Person(site.voter, "r", "p")
     assert [name for name, _ in person.asked()] == ["demo/load", "demo/pay"]
     assert "is partly done" in person.summary
-    assert "occurrence skipped" not in person.summary
+    assert "run skipped" not in person.summary
     assert not pending(site)
 
 

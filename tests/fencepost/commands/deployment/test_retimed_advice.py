@@ -120,7 +120,7 @@ def test_recover_asks_about_the_period_of_a_skipped_dependant(site):
     assert (row["outstanding"]["may_have_run"], "action" in row["outstanding"]) == (True, False)
     summary = " ".join(Person(site.owner, "").summary.split())
     assert "If its period needs one more run" in summary
-    assert summary.index("demo/mail skipped 1 occurrence") < summary.index("times changed")
+    assert summary.index("demo/mail skipped 1 run") < summary.index("times changed")
 
 
 @pytest.mark.parametrize("has_load", [False, True])
