@@ -150,7 +150,7 @@ def test_recover_runs_a_day_that_an_edit_left_out():
     site.succeed(site.occurrence(1))
     assert f"an edit left {site.date(0)} without an occurrence" in asyncio.run(site.why(0))
     assert asyncio.run(site.periods()) == {1: "done", 0: "outstanding"}
-    assert "because an edit left its period without an occurrence" in Person(site.voter, *RUN).screen
+    assert "because an edit left its period without a run" in Person(site.voter, *RUN).screen
     assert site.work() == [("payout", 360)]
     assert asyncio.run(site.periods()) == {1: "done", 0: "done"}
 
