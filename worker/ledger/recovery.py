@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import Engine, ExitWitness, HostEngine, Liveness, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
-from fencepost.worker.engine.outcome_table import RESULTS, Ending
+from fencepost.worker.engine.outcome_table import RESULTS, Ending, StopCause
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState, StoreOutcome, StoreReceipt, outcome_command
@@ -286,6 +286,7 @@ def interrupt_tasks(
         evidence=evidence,
         before_stop=True,  # the shutdown ended the tasks, not a cancellation
         result=RESULTS[Ending.NO_RESULT],
+        stop_cause=StopCause.SHUTDOWN.value,
     )
     after_return = replace(
         outcome, evidence=_LEFTOVERS_ENDED.format("returned"), result=RESULTS[Ending.SUCCESS_AFTER_STOP]

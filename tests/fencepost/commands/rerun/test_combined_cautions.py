@@ -50,7 +50,7 @@ async def test_a_bulk_preview_says_which_definition_each_command_runs():
     site.fail(site.due(1))
     await site.apply(schedule(idempotent=False, command={"argv": ["payout", "batch-2"]}))
     preview = await site.cli("rerun --schedule demo/payout --dry-run")
-    (old,) = re.findall(r"runs the old definition, and --current the new one; .* `(.+?)`", preview.err)
+    (old,) = re.findall(r"uses the old definition, and --current the new one.* `(.+?)`", preview.err)
     assert "--current" not in old
 
     rerun = await site.cli(old)
