@@ -94,8 +94,11 @@ def test_a_backfilled_instalment_is_not_an_extra_one(step, required):
 
 def test_after_an_edit_to_false_the_caution_names_the_possible_effect():
     # The plan's edit also changes an argument. The caution for that stops the paster, but says nothing of a repeat.
-    pages = [line for line in run("edited_to_false").transcript if f"outstanding/{SCHEDULE}" in line]
-    assert "may have run, wholly or in part" in pages[0]
+    transcript = run("edited_to_false").transcript
+    page = next(line for line in transcript if f"outstanding/{SCHEDULE}" in line)
+    assert ("fencepost recover" in page, "fencepost rerun" in page) == (True, False)
+    item = next(line for line in transcript if f"/{SCHEDULE}, due " in line)
+    assert "may have run, wholly or in part" in item.partition("fencepost rerun")[0]
 
 
 def test_a_caution_counts_only_before_its_own_command():

@@ -9,6 +9,7 @@ from structlog.testing import capture_logs
 
 from fencepost.process import stuck_tasks
 from fencepost.worker.ledger.copies import exclude_starts, open_instance
+from fencepost.worker.ledger.recovery import interrupt_tasks
 from tests.support.ledger import FrozenClock, WouldWait, flock_without_waiting
 
 
@@ -38,3 +39,8 @@ def test_no_other_instance_can_take_the_ledger_until_the_new_program_has_opened_
     monkeypatch.setattr(os, "execve", execve)
     with pytest.raises(SystemExit):
         stuck_tasks.end_stuck_tasks(stuck_tasks.LastReport("", str(folder), ledger.worker, folder.name, "i1", 1.0), {})
+
+
+def test_a_task_that_the_shutdown_kills_has_that_cause():
+    ((_, command),) = interrupt_tasks([("run", 1)], 0)
+    assert command.outcome.stop_cause == "shutdown"
