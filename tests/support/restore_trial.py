@@ -105,9 +105,9 @@ def printed(start, text):
 def follow_the_printed_commands(shop):
     """Decide each run and occurrence by its effects, and return the commands that led to a clean status."""
     operator = Operator(shop)
-    status = operator.type("fencepost status")
+    unknown = operator.type("fencepost unknown | cat")  # a terminal gets the interactive `recover` instead
     outstanding = operator.type("fencepost runs --outstanding")
-    attested = operator.type(printed("attest", status), answer="y")
+    attested = operator.type(printed("attest --restored", unknown), answer="y")
     assert f"attested {JOBS + 2} restored runs" in attested
     operator.type(printed("rerun --restored", attested))
     operator.type(printed("resolve", attested))  # the payout that was running has its effect

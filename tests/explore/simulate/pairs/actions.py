@@ -580,9 +580,10 @@ class Operator:
                 self._oracle.attested(row["run_id"])
 
     async def rerun_restored(self):
-        """Paste the rerun that `status` offers. It consents to repeating only work that was declared idempotent."""
-        printed = "\n".join((await self._command("status")).output)
-        for line in re.findall(r"fencepost (rerun --restored(?: --as-of \w+)?)`", printed):
+        """Paste the rerun that the owner offers. It consents to repeating only work that was declared idempotent."""
+        code, restored = await self._cluster.get("/v1/restored")
+        if code == 200 and (command := restored["summary"]["command"]):
+            line = command.removeprefix("fencepost ")
             works = {row["run_id"]: work_of(row) for row in await list_runs(self._cluster)}
             for result in (await self._command(line)).value or ():
                 work = works[result["run_id"]]
