@@ -8319,6 +8319,9 @@ components:
         is_under_review:
           description: it was attested in the last 15 minutes, so notifications wait for the attester.
           type: boolean
+        is_partly_done:
+          description: a person has reported that some of its work was done.
+          type: boolean
         is_outstanding:
           description: its occurrence is outstanding.
           type: boolean
@@ -8342,6 +8345,7 @@ components:
       - failed_later
       - rerun_withdrawn
       - is_under_review
+      - is_partly_done
       - is_outstanding
       - blocked_group
     Launch:
@@ -12789,6 +12793,7 @@ components:
       - failed_later
       - rerun_withdrawn
       - is_under_review
+      - is_partly_done
       - is_outstanding
       - blocked_group
       - name
@@ -12856,6 +12861,9 @@ components:
           type: boolean
         is_under_review:
           description: it was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
+        is_partly_done:
+          description: a person has reported that some of its work was done.
           type: boolean
         is_outstanding:
           description: its occurrence is outstanding.
@@ -13263,6 +13271,7 @@ components:
       - failed_later
       - rerun_withdrawn
       - is_under_review
+      - is_partly_done
       - is_outstanding
       - blocked_group
       - namespace
@@ -13324,6 +13333,9 @@ components:
           type: boolean
         is_under_review:
           description: it was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
+        is_partly_done:
+          description: a person has reported that some of its work was done.
           type: boolean
         is_outstanding:
           description: its occurrence is outstanding.

@@ -23,7 +23,7 @@ def register(commands: Commands) -> None:
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
-    result, has_decisions = shell.client.full_status(), False
+    result, undecided = shell.client.full_status(), None
     if (status := result.value_or_none) is not None:
         conditions = find_conditions(status)  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins([each.form() for each in conditions])})
@@ -37,5 +37,7 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
         reports_decisions = any(each.finding.awaits_decision for each in conditions)
         if status.workers is not None and not arguments.json and not reports_decisions:
             with suppress(Failure):
-                has_decisions = bool(shell.client.read(api.decisions(limit=1, brief=True)).value)
-    return shell.show(arguments, result, partial(status_text.status, has_decisions=has_decisions))
+                undecided = next(
+                    (each.name for each in shell.client.read(api.decisions(limit=1, brief=True)).value), None
+                )
+    return shell.show(arguments, result, partial(status_text.status, undecided=undecided))

@@ -47,12 +47,13 @@ def describe_end(run: LatestRunForm) -> str:
     else:
         end = _STATES.get(run.state, "did not succeed") + _reason_suffix(run)
     blocks = "" if run.blocked_group is None else f", and blocks {name_groups([run.blocked_group], 1)}"
-    return f"{end}{blocks}.{withdrawn}"
+    partly = " It was reported as partly done." if run.is_partly_done else ""
+    return f"{end}{blocks}.{partly}{withdrawn}"
 
 
 def describe_doubt(run: LatestRunForm) -> str:
     """Return what a reader must not assume about a run that has no result; empty for any other."""
-    is_in_doubt = run.state in {"Quiesced", "Unknown", "Cancelling"} and not run.never_launched
+    is_in_doubt = run.state in {"Quiesced", "Unknown", "Cancelling"} and not (run.never_launched or run.is_partly_done)
     return "It may have run, wholly or in part." if is_in_doubt else ""
 
 

@@ -23,17 +23,17 @@ MAX_PER_TYPE: Final = 3
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
 
 
-def status(view: StatusForm, *, has_decisions: bool = False) -> Page:
+def status(view: StatusForm, *, undecided: str | None = None) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
     )
     footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
-    is_brief = has_decisions or _has_problem(view)
+    is_brief = undecided or _has_problem(view)
     details: list[Part] = ["", _voters_table(view), "", *_workers_section(view), "", *footer]
     return [
-        *headline(view, has_decisions=has_decisions),
+        *headline(view, undecided=undecided),
         ByDestination(terminal=list(_tables_of_incident(view)) if is_brief else details, pipe=details),
     ]
 
@@ -59,11 +59,11 @@ def _is_problem(condition: Condition) -> bool:
     return condition.severity != "info" or condition.name == failing.NAME
 
 
-def headline(view: StatusForm, *, has_decisions: bool = False) -> list[Part]:
+def headline(view: StatusForm, *, undecided: str | None = None) -> list[Part]:
     """Format the owner and the quorum, then the conditions.
 
     Args:
-        has_decisions: work awaits a decision, although no condition may report it.
+        undecided: the first work that awaits a decision, although no condition may report it.
     """
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
@@ -78,8 +78,8 @@ def headline(view: StatusForm, *, has_decisions: bool = False) -> list[Part]:
         return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), listed]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
-    if has_decisions and not any(each.awaits_decision for each in incidents):
-        return [summary, listed, Warn(f"Some work was skipped or stopped, and awaits a decision. {RUN_RECOVER}")]
+    if undecided and not any(each.awaits_decision for each in incidents):
+        return [summary, listed, Warn(f"Skipped or stopped work awaits a decision, such as {undecided}. {RUN_RECOVER}")]
     if not _has_problem(view):
         return [summary, Good("No action needed."), listed]
     return [summary, listed]

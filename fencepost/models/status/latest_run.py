@@ -15,6 +15,7 @@ class LatestRunForm(Struct, frozen=True, kw_only=True):
         failed_later: its last attempt failed, after an earlier one was lost.
         rerun_withdrawn: its latest rerun was withdrawn before it started.
         is_under_review: it was attested in the last 15 minutes, so notifications wait for the attester.
+        is_partly_done: a person has reported that some of its work was done.
         is_outstanding: its occurrence is outstanding.
         blocked_group: its group, if its outcome is unknown and no other work of the group can start until that is confirmed.
     """
@@ -32,5 +33,6 @@ class LatestRunForm(Struct, frozen=True, kw_only=True):
     failed_later: bool = False
     rerun_withdrawn: bool = False
     is_under_review: bool = False
+    is_partly_done: bool = False
     is_outstanding: bool = False
     blocked_group: str | None = None

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.states.evidence import exception_class, reports
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.access.events import fact_of
+from fencepost.runner.checkpoint.tables.access.events import fact_of, is_partly_done
 from fencepost.runner.checkpoint.tables.recovery.restored import is_restored
 from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
 from fencepost.runner.ids import format_timestamp
@@ -37,6 +37,7 @@ def latest_run_form(db: sqlite3.Connection, run: Run | None, now_ms: int) -> Lat
         never_launched=never_launched(queries.head(db), attempts),
         rerun_withdrawn=was_rerun_withdrawn(db, run),
         is_under_review=is_under_review(attempts, now_ms),
+        is_partly_done=is_partly_done(db, run),
         is_outstanding=is_outstanding(run),
         blocked_group=run.group_name if blocks_group(db, run) else None,
     )

@@ -12,6 +12,7 @@ from fencepost.cli import stdio
 from fencepost.cli.text import status_text
 from fencepost.client import api
 from fencepost.conditions import find_conditions
+from fencepost.models.outstanding.resolutions import PARTLY
 from fencepost.models.status.cluster import PlacesForm, StatusForm, WorkerForm
 from fencepost.worker.protocol import Accept, Interruption, Quiet
 from tests.support.idempotent import Payouts, payout, started
@@ -121,6 +122,14 @@ def test_an_interruption_names_its_job_and_only_its_cause(cause, has_returned):
     for text in (*views, pages(site)["outstanding"]):
         assert "order-7" in text
         assert [each for each in ("timeout", "shutdown", "kill") if each in text] == [cause], text
+
+
+def test_status_says_that_a_run_was_reported_as_partly_done():
+    site = started_job(idempotent=False)
+    site.is_cut_off()
+    assert "partly done" not in prose(site, "status")
+    asyncio.run(site.post("/v1/resolve", {"run_id": site.run_id, "outcome": PARTLY}))
+    assert "partly done" in prose(site, "status")
 
 
 def test_a_page_leaves_out_a_job_id_that_could_be_an_address():

@@ -202,8 +202,8 @@ def test_status_gives_no_all_clear_above_failed_jobs():
 
 
 def test_status_gives_no_all_clear_while_work_awaits_a_decision():
-    text = plain(headline(status(), has_decisions=True))
-    assert ("No action needed" in text, "`fencepost recover`" in text) == (False, True)
+    text = plain(headline(status(), undecided="shop/cleanup"))
+    assert ("No action needed" in text, "shop/cleanup" in text, "`fencepost recover`" in text) == (False, True, True)
 
 
 @pytest.mark.parametrize(("absent", "advises_pools"), [([], True), (["w2"], False)])
