@@ -136,14 +136,21 @@ def _evidence_of_occurrences(
     evidence = _evidence_for_period(db, head, schedule, due_ms, overlaps)
     edits = edits_since(db, schedule, earlier_time_ms(db, schedule, due_ms[0]), head.now_ms)
     upstream_run = _find_upstream_run(db, schedule, due_ms, is_resolving=resolves_upstream)
-    evidence = replace(evidence, may_have_launched=_may_have_launched(db, head, schedule, due_ms))
+    # The resolved times are occurrences of the upstream, even in the middle of a range that has yet to be split.
+    may_have_launched = _may_have_launched(db, head, schedule, due_ms, reproduced=resolves_upstream)
+    evidence = replace(evidence, may_have_launched=may_have_launched)
     return replace(_under_once(db, schedule, evidence, due_ms), edits=edits, upstream_run=upstream_run)
 
 
-def _may_have_launched(db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span) -> bool:
+def _may_have_launched(
+    db: sqlite3.Connection, head: Head, schedule: Schedule, due_ms: Span, *, reproduced: bool
+) -> bool:
     """Return whether a backfill would doubt either end of a span, or another scheduler may have run it."""
     is_decided = once_evidence.once_decides(db, schedule)
-    ends = (coverage.classify(db, head, schedule, at_ms, once_decides=is_decided) for at_ms in set(due_ms))
+    ends = (
+        coverage.classify(db, head, schedule, at_ms, reproduced=reproduced, once_decides=is_decided)
+        for at_ms in set(due_ms)
+    )
     return due_ms[0] < coverage_of(schedule).created_ms or any(each.launch is Launch.POSSIBLE for each in ends)
 
 
