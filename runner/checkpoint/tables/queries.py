@@ -283,8 +283,11 @@ def pool_throttles(db: sqlite3.Connection) -> dict[str, Throttle]:
 
 def pool_specs(db: sqlite3.Connection) -> dict[str, PoolSpec]:
     """Return the definition of every pool, by name."""
-    throttles = pool_throttles(db)
-    return {name: PoolSpec(name, limit, throttles.get(name, msgspec.UNSET)) for name, limit in pool_limits(db).items()}
+    rows = db.execute("SELECT name, capacity, throttle FROM pools ORDER BY name")
+    return {
+        name: PoolSpec(name, limit, msgspec.UNSET if throttle is None else _throttle_decoder.decode(throttle))
+        for name, limit, throttle in rows
+    }
 
 
 def pool(db: sqlite3.Connection, name: str) -> Pool | None:

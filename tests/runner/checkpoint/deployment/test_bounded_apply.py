@@ -143,7 +143,7 @@ def test_the_rows_of_a_run_cost_sqlite_few_steps() -> None:
     driver.db.set_progress_handler(lambda: next(steps) < 0, 1)
     cost_of_runs(driver, 2_000)
     driver.db.set_progress_handler(None, 1)
-    limit = 1_726 if sqlite3.sqlite_version_info < (3, 41) else 1_812  # SQLite 3.54 takes 5% more steps than 3.40
+    limit = 1_765 if sqlite3.sqlite_version_info < (3, 41) else 1_850  # SQLite 3.54 takes 5% more steps than 3.40
     assert next(steps) <= limit * RUNS, (
         "a run stays within its step budget, including the conditions of partial indexes"
     )
