@@ -120,7 +120,8 @@ async def test_every_interface_explains_an_interruption(tmp_path, capsys):
     assert "may or may not have finished" in printed(["show", run_id], run, tmp_path, capsys)
     async with console((owner, follower)) as site:
         await site.sign_in()
-        for page in ("", "runs", f"runs/{run_id}"):
+        assert "It may have run, wholly or in part" in await site.get()
+        for page in ("runs", f"runs/{run_id}"):
             assert "may or may not have finished" in await site.get(page)
     for name in ("job:42", "nightly"):
         event = NotificationEvent("failed", "demo", name, 0, run_id, 0, reason="interrupted")
