@@ -369,11 +369,12 @@ def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Even
     It is if a later restore created it, or it has the backup's `newest` audit event. Returns (0, False) if unreadable.
     """
     with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
-        head = queries.head(db)
-        proves_generation = head.restored_ms is not None and head.generation > origin.generation
+        # An earlier release may have written it, so only the columns that all releases have are read.
+        generation, now_ms, restored_ms = db.execute("SELECT generation, now_ms, restored_ms FROM head").fetchone()
+        proves_generation = restored_ms is not None and generation > origin.generation
         if newest is not None and not proves_generation:
             proves_generation = events.has_event(db, newest)
-        return head.now_ms, proves_generation
+        return now_ms, proves_generation
     return 0, False
 
 
