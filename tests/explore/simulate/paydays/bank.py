@@ -170,6 +170,8 @@ class Bank:
         self._created_at = self._created_at or now
         if None in (terms.shift, former.shift):  # the paydays of the pause so far no longer move
             self._revocable = self._revocable + self._excuse_covered(now)
+        if terms.shift is former.shift is None and not terms.has_times_of(former):
+            self._revocable = []  # after a change of times during a pause, the manual asks for a backfill instead
         if terms.shift is None:
             self._owe_without_run(lambda each: min(each.nominal, each.due) <= now and not terms.is_open(each.day))
         if forecast.terms is None:
