@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.process.dev.supervised_process import ERROR_PREFIX
-from fencepost.worker.engine.python_tasks.task_result import escape
+from fencepost.worker.engine.python_tasks.escaping import escape
 
 OWN_LINE_KEY: Final = "internal"
 """The first key of the JSON lines that the worker itself logs."""

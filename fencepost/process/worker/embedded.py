@@ -26,9 +26,9 @@ from fencepost.process.worker.other_systems import supported_tasks
 from fencepost.process.worker.worker_startup import WorkerSetup, open_worker
 from fencepost.worker import errors
 from fencepost.worker.engine.isolation.isolated_tasks import check_importable
+from fencepost.worker.engine.python_tasks.escaping import EscapingFormatter
 from fencepost.worker.engine.python_tasks.lifespans import Lifespans
 from fencepost.worker.engine.python_tasks.signature import Signature, signatures
-from fencepost.worker.engine.python_tasks.task_result import EscapingFormatter
 from fencepost.worker.engine.python_tasks.tasks import TaskEngine
 from fencepost.worker.engine.tracked_work.sentinel import Sentinels
 from fencepost.worker.ledger.copies import open_instance

@@ -5,7 +5,7 @@ import sys
 import threading
 from typing import TextIO
 
-from fencepost.worker.engine.python_tasks.task_result import one_line
+from fencepost.worker.engine.python_tasks.escaping import one_line
 from fencepost.worker.task import CURRENT_RUN
 
 

@@ -10,8 +10,8 @@ from fencepost.log import use_own_logger
 from fencepost.process.dev.dev_worker import dev_log_processors
 from fencepost.process.system import JSON_LINE, open_stderr_log
 from fencepost.process.worker.task_labels import current_label
+from fencepost.worker.engine.python_tasks.escaping import EscapingFormatter
 from fencepost.worker.engine.python_tasks.integrations import optional
-from fencepost.worker.engine.python_tasks.task_result import EscapingFormatter
 
 
 def configure_worker_logging(name: str) -> None:

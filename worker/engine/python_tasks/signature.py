@@ -16,8 +16,9 @@ from fencepost.worker.engine.python_tasks.decoders import (
     is_required,
     reject_mixed_validators,
 )
+from fencepost.worker.engine.python_tasks.escaping import one_line
 from fencepost.worker.engine.python_tasks.parameter_form import describe_parameter, within_limits
-from fencepost.worker.engine.python_tasks.task_result import describe_exception, one_line
+from fencepost.worker.engine.python_tasks.task_result import describe_exception
 from fencepost.worker.engine.python_tasks.unset_models import convert_with_unset
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments

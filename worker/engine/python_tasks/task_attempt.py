@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.python_tasks import task_log
+from fencepost.worker.engine.python_tasks.escaping import one_line
 from fencepost.worker.engine.python_tasks.signature import BadArguments, Signature
-from fencepost.worker.engine.python_tasks.task_result import Result, one_line
+from fencepost.worker.engine.python_tasks.task_result import Result
 from fencepost.worker.engine.shifted_time import shifted_local_time
 from fencepost.worker.engine.tracked_work.tracking import Role, Tracker
 from fencepost.worker.outcome import Outcome

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, override
 from fencepost.error_digest import MAX_WHOLE_BYTES, find_identifiers, truncation_note
 from fencepost.worker.engine.python_tasks import task_log
 from fencepost.worker.engine.python_tasks.encoding.return_values import encode_result
+from fencepost.worker.engine.python_tasks.escaping import MAX_LINE, escape, one_line
 from fencepost.worker.engine.python_tasks.short_traceback import short_traceback
 from fencepost.worker.errors import port_fix
 from fencepost.worker.protocol.returned import NOT_ENCODABLE, Returned
@@ -36,11 +37,9 @@ if TYPE_CHECKING:
 
 _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _REQUESTS: Final = (RetryLater, BaseExceptionGroup)
-_MAX_LINE: Final = 400
 _MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would slow every isolated start
 _PAST_LIMITS: Final = "; a job may postpone itself 300 times within 24 hours, unless it sets retry.attempts"
-_CONTROLS: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
-_MAX_PARTS: Final = _MAX_LINE // 2
+_MAX_PARTS: Final = MAX_LINE // 2
 _NEEDS_MAIN_THREAD: Final = ("only works in main thread", "There is no current event loop in thread")
 """The errors of `signal` and `asyncio` outside the main thread. They have no exception type of their own."""
 
@@ -51,7 +50,7 @@ class _ShortRepr(reprlib.Repr):
     def __init__(self) -> None:
         super().__init__()
         for limit in [name for name in vars(self) if name.startswith("max")]:
-            setattr(self, limit, _MAX_LINE)
+            setattr(self, limit, MAX_LINE)
         self._parts_left = _MAX_PARTS
 
     @override
@@ -157,7 +156,7 @@ def _value_to_store(value: object, run: Run) -> Returned:
 def _whole_repr(value: object) -> str | None:
     with suppress(OverflowError, RecursionError):
         text = _ShortRepr().repr(value)
-        return text if len(text) < _MAX_LINE else None
+        return text if len(text) < MAX_LINE else None
     return None
 
 
@@ -291,15 +290,6 @@ def describe_exception(fault: BaseException) -> str:
     return one_line(text)
 
 
-class EscapingFormatter(logging.Formatter):
-    """Keeps control characters in exception messages from reaching a terminal or log file."""
-
-    @override
-    def format(self, record: logging.LogRecord) -> str:
-        """Return the message and traceback, with control characters other than tab and newline escaped."""
-        return escape(super().format(record))
-
-
 def _reject_unstarted(value: object) -> None:
     """Raise TypeError for an unstarted coroutine, which is closed, or generator. Generator expressions pass."""
     if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
@@ -308,13 +298,3 @@ def _reject_unstarted(value: object) -> None:
     unstarted = inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED
     if (unstarted or inspect.isasyncgen(value)) and getattr(value, "__name__", "") != "<genexpr>":
         raise TypeError("the task returned a generator whose code has not run; iterate over it, or remove `yield`")
-
-
-def one_line(text: str) -> str:
-    """Collapse whitespace, escape the text and truncate it to _MAX_LINE characters."""
-    return escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
-
-
-def escape(text: str) -> str:
-    """Escape control characters, and lone surrogates such as those in an undecodable file name."""
-    return text.encode(errors="backslashreplace").decode().translate(_CONTROLS)

@@ -25,6 +25,7 @@ from fencepost.worker.engine.linux.process_lock import ProcessLock, has_holder_e
 from fencepost.worker.engine.linux.survived_kills import SurvivedKills
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.python_tasks import django_caches, stuck_code
+from fencepost.worker.engine.python_tasks.escaping import escape, one_line
 from fencepost.worker.engine.python_tasks.loop_watchdog import LoopWatchdog, Stall
 from fencepost.worker.engine.python_tasks.loops import call_on
 from fencepost.worker.engine.python_tasks.running_calls import RunningCalls
@@ -39,7 +40,7 @@ from fencepost.worker.engine.python_tasks.task_attempt import (
     with_background_work,
 )
 from fencepost.worker.engine.python_tasks.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
-from fencepost.worker.engine.python_tasks.task_result import Result, describe_exception, escape, one_line
+from fencepost.worker.engine.python_tasks.task_result import Result, describe_exception
 from fencepost.worker.engine.tracked_work import instrumentation
 from fencepost.worker.engine.tracked_work.sentinel import Sentinels
 from fencepost.worker.engine.tracked_work.subprocess_exits import SubprocessExits
