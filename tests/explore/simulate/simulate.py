@@ -1,6 +1,7 @@
 """Run many seeds. Prints and saves the plan of each violation, then prints coverage. Exits 1 on any violation."""
 
 import argparse
+import gc
 import multiprocessing
 import sys
 import time
@@ -49,14 +50,20 @@ def run_one(kind, seed):
     return result.plan, result.violations, counters
 
 
+def _freeze_imports():
+    """Keep the imported modules out of the garbage collection that precedes each plan."""
+    gc.freeze()
+
+
 def _results(kind, options):
     """Run the requested seeds, in a process pool unless `--jobs` is 1, and yield their results in order."""
     run, seeds = partial(run_one, kind), range(options.first, options.first + options.seeds)
     if options.jobs == 1:
+        _freeze_imports()
         yield from map(run, seeds)
         return
     # ProcessPoolExecutor hangs when it recycles its processes (python/cpython#115634).
-    with multiprocessing.get_context("spawn").Pool(options.jobs, maxtasksperchild=200) as pool:
+    with multiprocessing.get_context("spawn").Pool(options.jobs, _freeze_imports, maxtasksperchild=200) as pool:
         yield from pool.imap(run, seeds)
 
 
