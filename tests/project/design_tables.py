@@ -180,15 +180,18 @@ def _delay(condition: ConditionType) -> str:
 
 
 def access() -> str:
-    """Return the Markdown table of permissions by route."""
-    heads = ("listener", "request", *ROLES, "standard input", "anyone", "remote", "for some namespaces")
-    rows = []
+    """Return a Markdown table of permissions for each listener; routes with the same permissions share a row."""
+    heads = ("Requests", "Roles", "Standard input", "Remote", "For some namespaces")
+    blocks = []
     for listener, paths in LISTENERS.items():
+        shared: dict[tuple[str, ...], list[str]] = {}
         for (method, path), who in paths.items():
-            may = (*(role in who.roles or who.anyone for role in ROLES), who.stdin, who.anyone, who.remote)
-            marks = ("yes" if each else "" for each in may)
-            rows.append((listener, f"`{method.replace('*', 'any')} {path}`", *marks, who.scope.value))
-    return _markdown_table(heads, rows)
+            roles = "anyone" if who.anyone else ", ".join(role for role in ROLES if role in who.roles)
+            marks = ("yes" if each else "no" for each in (who.stdin, who.remote))
+            shared.setdefault((roles, *marks, who.scope.value), []).append(f"`{method.replace('*', 'any')} {path}`")
+        rows = ((", ".join(requests), *permissions) for permissions, requests in shared.items())
+        blocks += [f"## The {listener} listener", _markdown_table(heads, rows)]
+    return "\n\n".join(blocks)
 
 
 def _outcome(state: State | None, row: attempt.Rule) -> tuple[str, str]:

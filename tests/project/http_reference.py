@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections import Counter
 from functools import cache
 from pathlib import Path
 
@@ -10,6 +11,18 @@ import yaml
 CONTRACTS = Path(__file__).parents[2] / "contracts" / "openapi"
 OTHER_CONTRACTS = ("admission", "voter-invitations", "scheduler", "engine")
 LIMITS = {"minimum": "at least {}", "maximum": "at most {}", "maxLength": "at most {} characters"}
+TIME = "RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`."
+BODY_LIMIT = "At most 1048576 bytes."
+SCOPE_RULES = (
+    "Returns 403 for a namespace outside the credential's scope.",
+    "Requires a credential for all namespaces; otherwise returns 403.",
+)
+"""The permissions page has these for every route."""
+EVERYWHERE = ("Idempotency-Key", "min_version")
+SHARED_BY = 3
+"""A parameter that this many routes have is described once."""
+SHARED_WORDS = 25
+"""A schema refers to another one for their common fields, if that saves this many words of description."""
 
 
 @cache
@@ -58,8 +71,8 @@ def _type(schema):
     return " or ".join(names)
 
 
-def _facts(schema, *, required):
-    facts = [_type(schema), *(["required"] if required else [])]
+def _facts(schema, *further):
+    facts = [_type(schema), *filter(None, further)]
     facts += [text.format(schema[key]) for key, text in LIMITS.items() if 0 < schema.get(key, 0) < 2**53]
     if schema.get("default") not in (None, [], {}):
         facts.append(f"default `{json.dumps(schema['default'])}`")
@@ -71,16 +84,52 @@ def _body(message):
     return " or ".join(_type(each["schema"]) if kind.endswith("json") else f"`{kind}`" for kind, each in kinds)
 
 
-def _operation(title, operation):
+def _names(names):
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def _parameters(operation):
+    """Return the list item of each parameter, by name."""
+    items = {}
+    for each in map(_resolve, operation.get("parameters", ())):
+        facts = _facts(each["schema"], each["in"] != "query" and each["in"], each["required"] and "required")
+        if each["description"].startswith(TIME):
+            facts[0] = "[time](#parameters-and-bodies)"
+        items[each["name"]] = item(each["name"], facts, each["description"].removeprefix(TIME))
+    return items
+
+
+def _shared_parameters(operations):
+    """Return the most frequent list item of each name, if enough routes have it."""
+    uses = Counter(pair for operation in operations for pair in _parameters(operation).items())
+    shared = {}
+    for (name, line), count in uses.most_common():
+        if count >= SHARED_BY and name not in EVERYWHERE:
+            shared.setdefault(name, line)
+    return dict(sorted(shared.items()))
+
+
+def _conventions(operations):
+    (min_version,) = {_parameters(operation)["min_version"] for operation in operations}
+    return [
+        "### Parameters and bodies",
+        f"A parameter is optional and goes in the query, unless it is marked otherwise. A *time* is an {TIME}",
+        f"A request's body has {BODY_LIMIT.lower()} Every route accepts this parameter:",
+        min_version,
+    ]
+
+
+def _operation(title, operation, shared):
     roles = [role for each in operation["security"] for role in each.get("bearer", ())]
     text = f"{operation['summary']}. {operation.get('description', '')} Roles: {', '.join(roles) or 'any'}."
-    lines = [
-        item(each["name"], [each["in"], *_facts(each["schema"], required=each["required"])], each["description"])
-        for each in map(_resolve, operation.get("parameters", ()))
-        if each["name"] != "Idempotency-Key"
-    ]
-    if "requestBody" in operation:
-        lines.append(f"- Body: {_body(operation['requestBody'])}. {operation['requestBody'].get('description', '')}")
+    for rule in SCOPE_RULES:
+        text = text.replace(rule, "")
+    parameters = {name: line for name, line in _parameters(operation).items() if name not in EVERYWHERE}
+    lines = [line for name, line in parameters.items() if line != shared.get(name)]
+    if names := [name for name, line in parameters.items() if line == shared.get(name)]:
+        lines.append(f"- [Shared](#shared-parameters): {_names(names)}")
+    if body := operation.get("requestBody"):
+        lines.append(f"- Body: {_body(body)}. {body.get('description', '').replace(BODY_LIMIT, '')}")
     lines += [
         f"- Response {status}: {_body(response) or markdown(response['description'])}"
         for status, response in operation["responses"].items()
@@ -89,12 +138,48 @@ def _operation(title, operation):
     return [f"### {title}", markdown(text), "\n".join(line.rstrip() for line in lines)]
 
 
-def _schema(name, schema):
-    fields = (
-        item(key, _facts(each, required=key in schema.get("required", ())), each.get("description"))
-        for key, each in schema.get("properties", {}).items()
-    )
-    return [f"### {name}", markdown(schema.get("description", "")), "\n".join(fields) or f"Type: {_type(schema)}."]
+def _fields(schema):
+    """Return the list item of each field, by name."""
+    items = {}
+    for key, each in schema.get("properties", {}).items():
+        has_default = each.get("default") not in (None, [], {})
+        is_marked = key not in schema.get("required", ()) and not has_default
+        items[key] = item(key, _facts(each, is_marked and "optional"), each.get("description"))
+    return items
+
+
+def _common_fields(fields, described):
+    """Return the schema among `described` that shares the most text with `fields`, and the fields that they share."""
+
+    def common(name):
+        return [key for key, line in fields.items() if described[name].get(key) == line]
+
+    def words(name):
+        return sum(len(fields[key].partition("): ")[2].split()) for key in common(name))
+
+    best = max(described, key=words, default=None)
+    return (best, common(best)) if best and words(best) >= SHARED_WORDS else (None, [])
+
+
+def _schemas(schemas):
+    """Describe each schema. Fields that several have in common are described under the smallest of them."""
+    (again,) = _fields(schemas["Decided"]).values()
+    described, sections = {}, {}
+    for name, schema in sorted(schemas.items(), key=lambda each: (len(each[1].get("properties", ())), each[0])):
+        fields = _fields(schema)
+        lines = []
+        if fields.get("again") == again:
+            lines.append("- [`again`](#schemas)")
+            del fields["again"]
+        other, common = _common_fields(fields, described)
+        described[name] = {key: line for key, line in fields.items() if key not in common}
+        if other:
+            lines.append(f"- As in [{other}](#{other.lower()}): {_names(common)}")
+        lines += described[name].values()
+        text = "\n".join(lines) or f"Type: {_type(schema)}."
+        sections[name] = [f"### {name}", markdown(schema.get("description", "")), text]
+    introduction = "A field is required unless it is marked optional or has a default. Many results have this field:"
+    return ["## Schemas", introduction, again, *(block for name in sorted(sections) for block in sections[name])]
 
 
 def _introduction(name):
@@ -116,14 +201,16 @@ def render():
         for status, response in operation["responses"].items()
         if "$ref" in response
     }
-    blocks = ["## Conventions", _introduction("management"), "### Headers"]
+    shared = _shared_parameters(operation for _, operation in operations)
+    blocks = ["## Conventions", _introduction("management"), *_conventions(operation for _, operation in operations)]
+    blocks += ["### Shared parameters", "A route that accepts one of these lists only its name."]
+    blocks += ["\n".join(shared.values()), "### Headers"]
     headers = {"Idempotency-Key": components["parameters"]["key"], **components["headers"]}
     blocks.append("\n".join(item(name, [], each["description"]) for name, each in headers.items()))
     blocks += ["### Error statuses", "The body of an error is a [Problem](#problem)."]
     blocks += ["\n".join(item(status, [], text) for status, text in sorted(errors.items())), "## Routes"]
-    blocks += [block for title, operation in operations for block in _operation(title, operation)]
-    blocks.append("## Schemas")
-    blocks += [block for name, schema in sorted(components["schemas"].items()) for block in _schema(name, schema)]
+    blocks += [block for title, operation in operations for block in _operation(title, operation, shared)]
+    blocks += _schemas(components["schemas"])
     blocks.append("## Other protocols")
     for name in OTHER_CONTRACTS:
         blocks += [f"### {contract(name)['info']['title'].partition(': ')[2].capitalize()}", _introduction(name)]

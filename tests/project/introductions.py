@@ -42,12 +42,12 @@ A credential that is limited to some namespaces sees only their conditions and t
     "reference/http-routes.md": """\
 # HTTP routes and schemas
 
-For retries, stale reads and rate limits, see [HTTP API](http-api.md).""",
+For retries, stale reads and rate limits, see [HTTP API](http-api.md). [Permissions by route](permissions.md) shows which routes return 403 to a credential that is restricted to some namespaces.""",
     "reference/permissions.md": """\
 # Permissions by route
 
-The [roles](authentication.md#roles) that may call each route. The console forwards only `remote` routes. The last \
-column applies to namespace-restricted credentials.""",
+The [roles](authentication.md#roles) that may call each route. The console forwards only the remote routes. The last \
+column applies to namespace-restricted credentials: "theirs, else 404" means that they reach only their own namespaces, and get 404 for any other.""",
     "reference/python-client.md": """\
 # Python API
 

@@ -114,7 +114,14 @@ def _field_type(annotation):
     return f"[`{text}`](http-routes.md#{nested[0].lower()})" if nested else f"`{text}`"
 
 
-def _fields(bases):
+def _schema_of(kind):
+    """Return the name of the HTTP schema that has exactly the fields of a class, if there is one."""
+    schema = contract("management")["components"]["schemas"].get(kind.__name__, {})
+    has_its_fields = "properties" in schema and schema["properties"].keys() == {*getattr(kind, "__struct_fields__", ())}
+    return kind.__name__ if has_its_fields else None
+
+
+def _fields(bases, omitted):
     types, described = {}, {}
     for base in reversed(bases):
         types |= {each.target.id: each.annotation for each in _definition(base).body if isinstance(each, ast.AnnAssign)}
@@ -123,7 +130,7 @@ def _fields(bases):
     return "\n".join(
         item(name, [_field_type(types[name])] if name in types else [], described.get(name))
         for name in types | described
-        if not name.startswith("_")
+        if not name.startswith("_") and name not in omitted
     )
 
 
@@ -139,7 +146,11 @@ def _class(name, kind, bases):
     if issubclass(kind, Exception):
         blocks.append("Derives from " + " and ".join(f"`{each.__name__}`" for each in kind.__bases__) + ".")
     members = {key: each for base in reversed(bases) for key, each in vars(base).items()}
-    fields = _fields(bases)
+    schema = _schema_of(kind)
+    fields = _fields(bases, kind.__struct_fields__ if schema else ())
+    if schema:
+        link = f"[{schema}](http-routes.md#{schema.lower()})"
+        blocks.append(f"It has the fields of {link}" + (", and these properties:" if fields else "."))
     if name.endswith(("Client", "RetryLater")):
         blocks += [*_function(name, members["__init__"]), fields and "Attributes:"]
     blocks.append(fields)
