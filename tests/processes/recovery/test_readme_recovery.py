@@ -1,7 +1,8 @@
-"""The README's excerpt of `fencepost recover` is what its own example prints after a crash."""
+"""The README's example returns its result, and after a crash prints the README's excerpt of `fencepost recover`."""
 
 import re
 import subprocess
+import sys
 
 import pytest
 
@@ -45,6 +46,7 @@ def test_the_readme_quotes_the_recovery_of_its_payout(tmp_path):
     write_crashing_example(tmp_path)
     with dev(tmp_path, "--tasks", "jobs") as (_, log):
         wait_for("the schedule", lambda: "billing/payout created" in log.read_text())
+        assert subprocess.check_output([sys.executable, "ask.py"], cwd=tmp_path, env=ENVIRON, text=True) == "60\n"
         run("trigger", "billing/payout")
         wait_for("the restarted worker's report", lambda: "cannot_tell" in run("unknown", "--json"))
         with Terminal("recover", config=tmp_path / ".fencepost" / "operator.toml") as person:
