@@ -29,7 +29,10 @@ ARRIVALS_PER_S: Final = 200
 ARRIVAL_CLIENTS: Final = 32
 """Enough that a client's previous call has usually returned when its next one is due."""
 PEER_TARGETS: Final = {None: at_least(1.8), 1: at_least(1)}
-"""The rate over each peer's on `MANY_SLOTS`, by the jobs per call: a whole batch, or one."""
+"""The rate over each peer's on `MANY_SLOTS`, by the jobs per call: a whole batch, or one.
+
+They assume a profile-guided build of Python, such as Debian's.
+"""
 
 Rounds = Sequence[Figures]
 

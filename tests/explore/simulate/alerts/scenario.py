@@ -278,6 +278,7 @@ class AlertScenario(Deployment):
             await self._require("rerun", {"run_id": run_id})
 
     async def do_failover(self):
+        """A new owner starts each condition's delay again, so a page may be two minutes later, or more if stranded."""
         self.oracle.delayed(lambda problem: 120 + CANNOT_START_S * (problem.group == "cannot start"))
         await self.cluster.start()
 
