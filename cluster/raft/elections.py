@@ -85,6 +85,7 @@ class Elections:
         self._leader_busy_s = 0.0  # the rest of its busy window, at that contact
         self._leader_gone_s: float | None = None  # when this voter found its leader gone
         self._last_tick_s = now_s
+        self._may_skip_timeout = len(self._members) == 1  # at its start, a lone voter has no leader to wait for
 
     # ---- events
 
@@ -236,6 +237,8 @@ class Elections:
             self._pre_vote_term = None  # it may have started a pre-vote just before winning
             return ElectionStep(deadline_s)
 
+        if self._may_skip_timeout:
+            self._may_skip_timeout, deadline_s = False, view.now_s
         pre_vote = None
         if deadline_s <= view.now_s and not self._may_become_candidate(view):
             pre_vote = PreVote(view.last_index, view.last_term)

@@ -78,6 +78,14 @@ def test_a_lone_voter_needs_no_pre_votes() -> None:
     assert elections("node1", ("node1",)).tick(LATE, may_campaign=True).deadline_s == NOW
 
 
+def test_a_lone_voter_skips_only_its_first_timeout_and_only_if_it_may_campaign():
+    lone, early = elections("node1", ("node1",)), replace(LATE, deadline_s=100.3)
+    assert lone.tick(early, may_campaign=False) == ElectionStep(100.3)
+    assert lone.tick(replace(early, may_vote=False), may_campaign=True) == ElectionStep(100.3)
+    assert lone.tick(early, may_campaign=True).deadline_s == NOW
+    assert lone.tick(early, may_campaign=True) == ElectionStep(100.3)
+
+
 def test_a_voter_that_may_not_campaign_sends_no_pre_vote() -> None:
     assert elections().tick(LATE, may_campaign=False) == ElectionStep(100.0 + TIMEOUT_S)
 
