@@ -21,6 +21,7 @@ from bench.scenarios import (
     cold_start,
     commands,
     consoles,
+    dev_loop,
     disk_stall,
     dry_run,
     each_second,
@@ -122,6 +123,7 @@ OPTIONAL_SCENARIOS = (
     "webhooks",
     "idle",
     "footprint",
+    "dev-loop",
     "each-second",
     "schedules",
     "required-schedules",
@@ -180,7 +182,9 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--tasks", action=BooleanOptionalAction, default=True, help="path: real tasks or a stub engine")
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
-    parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods, required-schedules: seconds")
+    parser.add_argument(
+        "--idle", type=int, default=20, help="idle, dev-loop, waiting, pods, required-schedules: seconds"
+    )
     parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun; restore: runs")
     parser.add_argument("--failed", type=int, default=5_000, help="recover: failed jobs")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
@@ -209,7 +213,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, footprint, election, voter-memory, dry-run, bulk, once-cost, test-client, cli-start"
+        " apply-stall, busy-host, footprint, dev-loop, election, voter-memory, dry-run, bulk, once-cost, test-client, cli-start"
         " and overload",
     )
     parser.add_argument(
@@ -268,6 +272,9 @@ def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collecti
     if "cli-start" in scenarios:
         print_line(f"\n## CPU time of a command line, ms: median (min-max) of {options.rounds} rounds\n")
         cli_start.run(options.rounds, _builds(options))
+    if "dev-loop" in scenarios:
+        print_line(f"\n## The edit loop of `dev`: median (min-max) of {options.rounds} rounds\n")
+        dev_loop.run(folder, options.rounds, _builds(options), options.idle)
     if "dry-run" in scenarios:
         print_line(f"\n## Dry run of {dry_run.SCHEDULES:,} changes: median (min-max) of {options.rounds} rounds\n")
         dry_run.run(folder, options.rounds, _builds(options))

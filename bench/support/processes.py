@@ -92,6 +92,10 @@ class Processes:
         """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
 
+    def live_cpu_s(self, name: str) -> float:
+        """Like `cpu_s`, but only of the processes that still run, and in nanosecond steps instead of clock ticks."""
+        return _live_cpu_s(self._running[name].pid)
+
     def total_cpu_s(self) -> float:
         return sum(map(self.cpu_s, self._running))
 
@@ -144,6 +148,11 @@ def _cpu_s(pid: int) -> float:
             descendants_s += _cpu_s(child)
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
     return descendants_s + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def _live_cpu_s(pid: int) -> float:
+    clock_id = (~pid << 3) | 2  # what `clock_getcpuclockid` returns on Linux
+    return time.clock_gettime(clock_id) + sum(map(_live_cpu_s, _children(pid)))
 
 
 def free_ports(count: int) -> list[int]:
