@@ -9,14 +9,18 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import cache
 from queue import SimpleQueue
-from threading import Thread
+from threading import Event, Thread
 from typing import Final, Literal
 
 VARIABLE: Final = "FENCEPOST_DEV_PIPE"
 """Holds the descriptor's number."""
+HELD_VARIABLE: Final = "FENCEPOST_DEV_HELD"
+"""Set for a worker that must not begin before the message `start`."""
+CONSOLE_SOCKET_VARIABLE: Final = "FENCEPOST_DEV_CONSOLE_SOCKET"
+"""Holds the descriptor of the socket on which `up` has listened for the console's first visitor."""
 
-Kind = Literal["reload", "input", "incarnation", "prompt"]
-"""`dev` sends the first two, and its worker the others. Each `prompt` of a debugger gets one `input`."""
+Kind = Literal["start", "reload", "input", "incarnation", "prompt"]
+"""`dev` sends the first three, and its worker the others. Each `prompt` of a debugger gets one `input`."""
 
 
 def send(link: socket.socket, kind: Kind, text: str = "") -> None:
@@ -38,12 +42,16 @@ class DevLink:
     """The connection to `dev`. This process dies with it, also on a system without a parent-death signal.
 
     Attributes:
+        may_start: set once the worker that this process replaces has exited.
         reload_requested: completes when `dev` requests a reload.
         inputs: the lines typed at a debugger's prompts; "" is the end of the input.
     """
 
-    def __init__(self, link: socket.socket) -> None:
+    def __init__(self, link: socket.socket, *, is_held: bool) -> None:
         self.socket = link
+        self.may_start = Event()
+        if not is_held:
+            self.may_start.set()
         self.inputs = SimpleQueue[str]()
         self.reload_requested = Future[None]()
         self.reload_requested.set_running_or_notify_cancel()  # so that nobody can cancel it
@@ -53,6 +61,8 @@ class DevLink:
         for kind, text in receive(self.socket):
             if kind == "input":
                 self.inputs.put(text)
+            elif kind == "start":
+                self.may_start.set()
             elif not self.reload_requested.done():
                 self.reload_requested.set_result(None)
         os.kill(os.getpid(), signal.SIGKILL)
@@ -67,4 +77,4 @@ def link_to_dev() -> DevLink | None:
     link = socket.socket(fileno=int(number))
     link.set_inheritable(False)
     link.settimeout(None)  # whatever default the application has set
-    return DevLink(link)
+    return DevLink(link, is_held=bool(os.environ.pop(HELD_VARIABLE, None)))

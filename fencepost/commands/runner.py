@@ -1,5 +1,6 @@
 """`fencepost runner`."""
 
+import gc
 from argparse import Namespace
 from functools import partial
 from pathlib import Path
@@ -8,7 +9,7 @@ from fencepost.cli.parser import Commands, add_command
 from fencepost.commands import parser
 from fencepost.config.files import load_node
 from fencepost.config.packaged import refuse_root_by_hand
-lazy from fencepost.process.system import raise_gc_threshold
+lazy from fencepost.process import import_without
 lazy from fencepost.process.voter import runner_process
 lazy from fencepost.stdin.standard_input import StandardInput
 
@@ -26,7 +27,8 @@ def register(commands: Commands) -> None:
 def _serve(arguments: Namespace) -> int:
     config = load_node(arguments.config)
     refuse_root_by_hand("runner", config.name, config.data_dir)
-    raise_gc_threshold()  # before the lazy imports, whose objects each collection would scan
+    gc.disable()  # until the lazy imports are done, whose objects each collection would scan
+    import_without("pysyncobj", "cryptography")  # for its own transport
 
     def load_input() -> runner_process.OpenInput:
         return partial(StandardInput, parser())

@@ -1,9 +1,11 @@
 """`fencepost console`. It is a separate process, so rendering never delays a voter."""
 
 import asyncio
+import os
 import secrets
 import signal
-from contextlib import suppress
+import socket as sockets
+from contextlib import AbstractContextManager, suppress
 from secrets import SystemRandom
 from typing import Final
 
@@ -23,6 +25,7 @@ from fencepost.console.dialogs.form_keys import FormKeys
 from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
 from fencepost.console.rendering import Renderer
 from fencepost.console.site import Site
+from fencepost.dev_link import CONSOLE_SOCKET_VARIABLE
 from fencepost.failover.selector import VoterSelector
 from fencepost.process.host_limits import reserve_connections
 from fencepost.process.shutdown import on_signal
@@ -51,7 +54,7 @@ def run(config: ConsoleConfig) -> int:
 async def _serve(config: ConsoleConfig) -> None:
     """Bind the listener, log its address and serve the console until a shutdown signal."""
     clock, randomness, stopping = SystemClock(), SystemRandom(), asyncio.Event()
-    with bind_socket("console", config.listen.host, config.listen.port) as socket:
+    with _open_socket(config) as socket:
         port = socket.getsockname()[1]
         selector = VoterSelector(config.management_urls, clock.mono_s)
         async with async_client(selector) as voters, async_client(selector, MAX_PROXIED) as proxied:
@@ -72,6 +75,13 @@ async def _serve(config: ConsoleConfig) -> None:
                 on_signal(stopping.set, second_sigterm_exits=True)
                 _log.info("serving", address=local_url(config, port), max_connections=max_connections)
                 await _reload_until(stopping, config.tls)
+
+
+def _open_socket(config: ConsoleConfig) -> AbstractContextManager[sockets.socket]:
+    """Take over the socket on which `up` has listened, or bind one. Raises Unfit."""
+    if inherited := os.environ.get(CONSOLE_SOCKET_VARIABLE):
+        return sockets.socket(fileno=int(inherited))
+    return bind_socket("console", config.listen.host, config.listen.port)
 
 
 async def _reload_until(stopping: asyncio.Event, tls: CertificateFiles | None) -> None:

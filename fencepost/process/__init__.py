@@ -4,18 +4,18 @@ import sys
 from importlib import import_module
 
 
-def _load_structlog() -> None:
-    """Import structlog without `rich`, which it would load only for coloured output that servers never print."""
-    if "structlog" in sys.modules:  # as in an application, whose other threads may be importing `rich`
+def import_without(name: str, optional: str) -> None:
+    """Import a library without an optional dependency that it would load for a feature that servers never use."""
+    if name in sys.modules:  # as in an application, whose other threads may be importing the dependency
         return
-    loaded = sys.modules.pop("rich", None)
-    sys.modules["rich"] = None  # type: ignore[assignment]  # an import of it fails as if it were not installed
+    loaded = sys.modules.pop(optional, None)
+    sys.modules[optional] = None  # type: ignore[assignment]  # an import of it fails as if it were not installed
     try:
-        import_module("structlog")
+        import_module(name)
     finally:
-        del sys.modules["rich"]
+        del sys.modules[optional]
         if loaded is not None:
-            sys.modules["rich"] = loaded
+            sys.modules[optional] = loaded
 
 
-_load_structlog()
+import_without("structlog", "rich")  # for coloured output

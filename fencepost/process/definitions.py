@@ -3,7 +3,7 @@
 import os
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
 
@@ -29,13 +29,17 @@ def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_emp
     Raises:
         InputError: a module, task or definition is invalid, or there are no definitions.
     """
-    importers: dict[str, str] = {}
+    return _merge_definitions(files, modules, *_import_tasks(modules), allow_empty=allow_empty)
 
-    def record_importer(module: str) -> None:
-        for name in declared_names():
-            importers.setdefault(name, module)
 
-    tasks = _import_tasks(modules, record_importer)
+def _merge_definitions(
+    files: Sequence[Path],
+    modules: Sequence[str],
+    tasks: Mapping[str, Signature],
+    importers: Mapping[str, str],
+    *,
+    allow_empty: bool,
+) -> ApplyBody:
     declared = declared_entries()
     if not (declared or files or allow_empty):
         raise InputError(
@@ -68,10 +72,17 @@ def compare_second_import(modules: Sequence[str]) -> list[str]:
     return list(unstable_declarations(declared, loaded.tables))
 
 
-def _import_tasks(modules: Sequence[str], on_import: Callable[[str], None] | None = None) -> Mapping[str, Signature]:
+def _import_tasks(modules: Sequence[str]) -> tuple[Mapping[str, Signature], Mapping[str, str]]:
+    """Return the tasks, and for each declared schedule the module whose import declared it."""
+    importers: dict[str, str] = {}
+
+    def record_importer(module: str) -> None:
+        for name in declared_names():
+            importers.setdefault(name, module)
+
     try:
         with redirect_stdout(sys.stderr):  # the command's own output may be JSON
-            return discover_tasks(modules, on_import)
+            return discover_tasks(modules, record_importer), importers
     except Unfit as error:
         raise InputError(str(error)) from error
 
@@ -83,13 +94,14 @@ def _main() -> None:
         os.dup2(2, 1)
         loaded = Loaded()
         try:
+            tasks, importers = _import_tasks(modules)
+            loaded.is_imported = True
             if files is None:
-                _import_tasks(modules)
                 with suppress(InputError):
                     loaded.tables = [table for _, _, table in declared_entries()]
             else:
                 paths = [*map(Path, files)]
-                loaded.body = load_definitions(paths, modules, allow_empty=allow_empty)
+                loaded.body = _merge_definitions(paths, modules, tasks, importers, allow_empty=allow_empty)
                 declared = declared_entries()
                 loaded.declared = len(declared)
                 loaded.notes = source_notes(loaded.body, has_modules=True) + zone_notes(loaded.body, paths, declared)

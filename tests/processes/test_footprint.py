@@ -8,7 +8,7 @@ from importlib.util import find_spec
 import pytest
 
 from fencepost.process.dev import one_machine
-from tests.support.one_machine import dev
+from tests.support.one_machine import child_pids, dev, visit_console
 from tests.support.processes import ENVIRON, free_base_port, wait_for
 
 pytestmark = pytest.mark.processes
@@ -37,7 +37,8 @@ def list_modules():
 """
 UNUSED_MODULES = {
     "up": {"rich", "aiohttp", "fencepost.cli.shell", "fencepost.process.definitions", "fencepost.worker.ledger"},
-    "runner": {"rich", "fencepost.cli.shell", "fencepost.stdin"},
+    "worker": {"aiohttp.web", "cryptography", "pdb", "fencepost.runner.checkpoint.apply"},
+    "runner": {"rich", "cryptography", "fencepost.cli.shell", "fencepost.stdin"},
     "console": {"rich", "fencepost.cli.shell", "fencepost.runner.checkpoint.apply", "fencepost.runner.owner"},
 }
 
@@ -52,12 +53,18 @@ def served(tmp_path_factory):
     env = {**ENVIRON, "PYTHONPATH": os.pathsep.join([ENVIRON["PYTHONPATH"], str(folder)])}
     with dev(folder, "--tasks", "jobs", command="up", env=env):
         wait_for("a run", (folder / "done").exists)
-        wait_for("the console", lambda: '"serving"' in (folder / ".fencepost/console.log").read_text())
+        (folder / "unvisited").write_text(" ".join(sorted(child_pids(folder / ".fencepost"))))
+        visit_console(folder / ".fencepost")
     return folder
 
 
 def test_only_one_loader_and_the_worker_import_the_application(served):
     assert (served / "imports").read_text() == ".."
+
+
+def test_the_console_starts_for_its_first_visitor(served):
+    assert (served / "unvisited").read_text() == "node1 worker"
+    assert '"serving"' in (served / ".fencepost/console.log").read_text()
 
 
 @pytest.mark.parametrize("command", UNUSED_MODULES)

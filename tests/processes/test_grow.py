@@ -83,6 +83,7 @@ def test_growing_a_single_machine_cluster_loses_nothing(tmp_path: Path, monkeypa
     assert again == "fencepost dev schedules.toml"
     with dev(tmp_path) as (_, output_file):
         wait_for("the file", lambda: "no changes" in output_file.read_text())
+        wait_for("the console", lambda: "console" in child_pids(tmp_path / ".fencepost"))
         assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "node2", "node3", "worker", "console"}
         with go.open("w") as pipe:
             pipe.write("go\n")
@@ -137,6 +138,7 @@ def test_one_machine_becomes_three_hosts(tmp_path: Path, monkeypatch: pytest.Mon
                 case _:
                     raise AssertionError(f"unexpected command: {line}")
         wait_for("the file", lambda: "no changes" in output_file.read_text())
+        wait_for("the console", lambda: "console" in child_pids(tmp_path / ".fencepost"))
         assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         wait_for("all voters", lambda: {each["connected"] for each in person.json("status")["voters"]} == {True})
         assert person.token() > token

@@ -43,7 +43,7 @@ GROUPS = {
     ),
 }
 """The variables of each table by the name of its marker, without their prefix, in the order of the page."""
-UNLISTED = {"DEV_PIPE", "LOCAL_CONFIG", "TEST_PID", "TASK_MODULES"}
+UNLISTED = {"DEV_PIPE", "DEV_HELD", "DEV_CONSOLE_SOCKET", "LOCAL_CONFIG", "TEST_PID", "TASK_MODULES"}
 """Three internal variables, and a Django setting."""
 
 _RESTARTS = "../operate/pause-and-drain.md#restart-a-stuck-or-leaking-worker-automatically"

@@ -5,10 +5,12 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 
-from tests.support.processes import ENVIRON, ROOT, free_base_port, wait_for
+from fencepost.config.console_file import load_console
+from tests.support.processes import ENVIRON, HANG_S, ROOT, free_base_port, wait_for
 
 SCHEDULE = """
 [[schedule]]
@@ -71,3 +73,11 @@ def child_pids(folder: Path) -> dict[str, int]:
     args = ["pgrep", "-af", "--", f"--config {folder}/"]
     found = subprocess.run(args, capture_output=True, text=True, check=False).stdout.splitlines()
     return {Path(line.split()[-1]).stem: int(line.split()[0]) for line in found}
+
+
+def visit_console(folder: Path) -> int:
+    """Request the first page of the console in a data folder, and return its status."""
+    address = load_console(folder / "console.toml").listen
+    with closing(HTTPConnection(address.host, address.port, timeout=HANG_S)) as connection:
+        connection.request("GET", "/")
+        return connection.getresponse().status

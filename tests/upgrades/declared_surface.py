@@ -100,6 +100,8 @@ def worker_settings():
     if importlib.util.find_spec("fencepost.config.worker_variables"):
         yield from (f"worker variable {name}" for name in load("config.worker_variables").OVERRIDES)
     probes = "process.worker.worker_probes" if HAS_SUBJECT_FOLDERS else "process.worker_probes"
+    if HAS_SUBJECT_FOLDERS and importlib.util.find_spec("fencepost.process.worker.probe_listener"):
+        probes = "process.worker.probe_listener"
     if importlib.util.find_spec(f"fencepost.{probes}"):
         found = re.findall(r'Route\("(\w+)", "(/\S+)"', inspect.getsource(load(probes)))
         yield from (f"worker route {method} {path}" for method, path in found)

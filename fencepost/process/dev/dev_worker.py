@@ -26,6 +26,12 @@ def _mark_own_line(_: object, __: str, event: structlog.typing.EventDict) -> str
     return {OWN_LINE_KEY: True, **event} if CURRENT_RUN.get() is None else event
 
 
+def await_predecessor() -> None:
+    """Under `dev`, block until the worker that this one replaces has exited. Call it before importing the application."""
+    if (link := dev_link.link_to_dev()) is not None:
+        link.may_start.wait()
+
+
 async def run_until_reload(worker: Worker, calls: set[Call]) -> None:
     """Run the worker. Under `dev`, its tasks get a debugger, and a reload makes it finish its work and stop.
 

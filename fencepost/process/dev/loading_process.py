@@ -20,6 +20,7 @@ class Loaded(msgspec.Struct):
     """The output of a loading process.
 
     Attributes:
+        is_imported: a worker could start with the modules, whatever the `errors` of the definitions.
         folders: the folders of the application's modules.
         declared: the number of schedules from code, which precede those of the files.
         notes: the result of `source_notes`.
@@ -27,6 +28,7 @@ class Loaded(msgspec.Struct):
 
     body: ApplyBody = ApplyBody()
     errors: list[str] = []
+    is_imported: bool = False
     folders: list[str] = []
     declared: int = 0
     notes: list[str] = []
@@ -39,12 +41,6 @@ def load_in_new_process(files: Sequence[Path], modules: Sequence[str], *, allow_
     if loaded.errors:
         raise InputErrors([*map(InputError, loaded.errors)])
     return loaded
-
-
-def try_import(modules: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Import task modules in a new process; return the errors, and the folders of the application's modules."""
-    loaded = ask_new_process(None, modules, allow_empty=True)
-    return loaded.errors, loaded.folders
 
 
 def ask_new_process(

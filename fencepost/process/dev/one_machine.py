@@ -5,31 +5,26 @@ After `fencepost grow`, they run every voter of this host.
 
 import concurrent.futures
 import http.client
-import math
 import os
 import platform
 import secrets
 import signal
 import socket
 import stat
-import sys
 import time
 import uuid
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from fencepost.client.sync import RetryPolicy, http_client
-from fencepost.cluster.errors import Unfit
-from fencepost.cluster.storage.disk_identity import require_disk
-from fencepost.config.client_file import LOCAL_CONFIG_VARIABLE, ClientConfig, load_client
+from fencepost.config.client_file import ClientConfig, load_client
 from fencepost.config.console_file import load_console
-from fencepost.config.files import load_node, load_worker
+from fencepost.config.files import load_node
 from fencepost.config.layout import (
     ADMISSION_OFFSET,
     CONSOLE_OFFSET,
@@ -41,31 +36,25 @@ from fencepost.config.layout import (
     display_name,
 )
 from fencepost.config.version_hold import refuse_outdated_hold
-from fencepost.errors import Exit, Failure, InputError, OutputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.process.daemon_thread import DaemonThread
+from fencepost.process.dev.cluster_activity import ClusterActivity
 from fencepost.process.dev.code_reloader import CodeReloader
 from fencepost.process.dev.dev_terminal import DevTerminal
+from fencepost.process.dev.local_processes import POLL_S, LocalProcesses, StopRequest, local_voter_names
 from fencepost.process.dev.log_relay import relay_logs
-from fencepost.process.dev.schedule_follower import Preloaded, ScheduleFollower, preload
-from fencepost.process.dev.supervised_process import SupervisedProcess
-from fencepost.process.local_address import is_local
-from fencepost.process.worker.host_shutdown import extend_stop_timeout, is_host_shutting_down, stop_scope
+from fencepost.process.dev.schedule_follower import Preloaded, ScheduleFollower, preload, preload_edited
+from fencepost.process.dev.source_files import scan_sources, search_folders
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
-from fencepost.worker.shutdown_plan import Stopping
-from fencepost.worker.timing import Timing
-
-if TYPE_CHECKING:
-    from fencepost.process.dev.forced_stop import WorkerStop
 
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
-POLL_S: Final = 0.3
 READY_S: Final = 30.0
 WORKER_READY_S: Final = 60.0
-WORKER_POLL_S: Final = 0.1
+START_POLL_S: Final = 0.1
 CONNECT_TIMEOUT_S: Final = 2.0
-LINK_TRIES: Final = 50
+LINK_TRIES: Final = 150
 LINK_RETRY_S: Final = 0.2
 LINK_TIMEOUT_S: Final = 5.0
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -74,18 +63,6 @@ _SLOW_WORKER: Final = "the worker has not connected yet; an import or a lifespan
 _OFF_LINUX: Final = (
     "warning: commands and process isolation need Linux; here, commands stay Pending and isolated tasks run in process"
 )
-
-
-@dataclass(slots=True)
-class _StopRequest:
-    """What the signals so far have asked for.
-
-    Attributes:
-        is_forced: `dev` has received a further SIGINT.
-    """
-
-    stopping: Event = field(default_factory=Event)
-    is_forced: bool = False
 
 
 def run(
@@ -108,59 +85,90 @@ def run(
     """
     require_sqlite()
     refuse_outdated_hold(os.environ)  # the voter would too, but only after the worker has opened its ledger
-    first_load = _preload_at_start(file, data, modules, is_dev=live)
+    sources = scan_sources(search_folders()) if live and modules else {}
+    load = cache(partial(_preload_at_start, file, data, modules, is_dev=live))
+    if not live or not (_folder_of(file, data) / "operator.toml").exists():
+        load()  # invalid definitions must create nothing, and start no voter in production
     folder = _prepare_folder(file, data, is_dev=live)
-    stop = _StopRequest()
+    stop = StopRequest()
     stopping = stop.stopping
     terminal = DevTerminal(folder / "worker.log", write, stopping)
     write = terminal.write
-    reloader = CodeReloader(modules, first_load.loaded.folders if live and first_load else (), write)
-    logs = [folder / f"{name}.log" for name in (*_local_voter_names(folder), "worker", "console")]
+    operator = load_client(folder / "operator.toml")
+    client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=partial(_sleep, stopping)))
+    follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules, is_dev=live)
+    console_config = load_console(folder / "console.toml")
+    logs = [folder / f"{name}.log" for name in (*local_voter_names(folder), "worker", "console")]
     with (
         _stop_on_signal(stop, is_dev=live),
         nullcontext() if live else relay_logs(logs),
-        _supervise_processes(folder, modules, terminal, stop, is_dev=live) as processes,
+        LocalProcesses(folder, terminal, stop, is_dev=live) as processes,
     ):
-        supervise_during = partial(_supervise_during, DaemonThread("follower"), processes.values(), stopping)
-
-        def sleep(duration_s: float) -> None:
-            """Sleep, waking early if a stop is requested."""
-            stopping.wait(duration_s)
-
-        operator = load_client(folder / "operator.toml")
-        client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
-        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules, is_dev=live)
+        processes.start_voters()  # first, because their imports take longest
+        preloaded = processes.supervise_during(load)
+        if stopping.is_set():
+            return Exit.DONE
+        watched = preloaded.loaded.folders if live and preloaded else ()
+        reloader = CodeReloader(watched, partial(preload_edited, file, modules), write)
+        processes.start_worker(modules)
+        if not live:
+            processes.start_console_on_demand(console_config)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         if platform.system() != "Linux":
             write(_OFF_LINUX)
-        deadline_s = late_s = time.monotonic() + READY_S
-        while not stopping.wait(POLL_S) and not supervise_during(follower.has_owner):
-            if time.monotonic() > deadline_s:
-                write(_quorum_wait_message(folder))
-                deadline_s = math.inf
-        preloaded = first_load
-        # The code may have changed since `preload`: by an edit under `dev`, or by a deployment during a long wait.
-        if live or time.monotonic() > late_s:
-            preloaded = supervise_during(partial(_preload_again, file, modules))
+        is_late = _await_owner(follower, processes, folder, write, stopping)
         if live:
-            _await_worker(follower, processes["worker"], terminal, supervise_during, stopping)
-        supervise_during(partial(follower.apply_if_changed, preloaded))
-        console = f"{load_console(folder / 'console.toml').local_url}/"
-        has_link = live and console.startswith("http:")  # the token is sent only over loopback
-        link = supervise_during(partial(_fetch_sign_in_link, console, operator, sleep)) if has_link else None
-        write(f"console: {link or console}{'' if link is None else ' (single-use sign-in link)'}")
-        while not stopping.is_set():
-            if supervise_during(reloader.needs_reload):
-                supervise_during(follower.prepare_for_reload)
-                processes["worker"].reload()
-            supervise_during(follower.apply_if_changed)
-            if live:
-                terminal.print_task_output()
-                supervise_during(partial(follower.report_runs, terminal.print_task_output))
-                supervise_during(follower.report_unrunnable)
-            stopping.wait(POLL_S)
+            _await_worker(follower, processes, terminal, stopping)
+        # The code may have changed since it was loaded: by an edit under `dev`, or by a deployment during a long wait.
+        is_current = not is_late and reloader.is_unchanged_since(sources)
+        processes.supervise_during(partial(follower.apply_if_changed, preloaded if is_current else None))
+        console = f"{console_config.local_url}/"
+        if not live:
+            write(f"console: {console}")
+        elif not stopping.is_set():
+            processes.start_console()  # last, so that its imports do not delay the first run
+            DaemonThread("console-link").submit(partial(_announce_console, console, operator, write, stopping))
+            processes.load_forced_stop()
+        _follow(follower, processes, reloader, terminal if live else None, stopping)
         _announce_stop(follower, write, stop)
     return Exit.DONE
+
+
+def _follow(
+    follower: ScheduleFollower,
+    processes: LocalProcesses,
+    reloader: CodeReloader,
+    terminal: DevTerminal | None,
+    stopping: Event,
+) -> None:
+    """Apply edits until a stop is requested, and print the results on `dev`'s terminal."""
+    activity = ClusterActivity(processes.data_dirs, time.monotonic)
+
+    def poll() -> bool:
+        """Return whether the code was edited."""
+        has_edit = reloader.poll()
+        follower.apply_if_changed()
+        if terminal is not None:
+            terminal.print_task_output()
+            if activity.should_read() or follower.has_backlog:
+                follower.report_runs(terminal.print_task_output)
+                follower.report_unrunnable()
+        return has_edit
+
+    while not stopping.is_set():
+        if processes.supervise_during(poll):
+            processes.worker.prepare_successor()
+            if (edited := processes.supervise_during(reloader.check_edit)) is None:
+                processes.worker.discard_successor()
+            else:
+                processes.supervise_during(partial(follower.prepare_for_reload, edited))
+                processes.worker.reload()
+        processes.pause()
+
+
+def _sleep(stopping: Event, duration_s: float) -> None:
+    """Sleep, waking early if a stop is requested."""
+    stopping.wait(duration_s)
 
 
 def _preload_at_start(
@@ -177,32 +185,32 @@ def _preload_at_start(
         return None
 
 
-def _preload_again(file: Path | None, modules: Sequence[str]) -> Preloaded | None:
-    """Return None if the definitions cannot be loaded now. The apply then tries again, and prints the error."""
-    with suppress(InputError, Failure):
-        return preload(file, modules)
-    return None
+def _await_owner(
+    follower: ScheduleFollower, processes: LocalProcesses, folder: Path, write: Callable[[str], None], stopping: Event
+) -> bool:
+    """Wait for the cluster to have an owner, and return whether that took longer than `READY_S`."""
+    late_s, is_late = time.monotonic() + READY_S, False
+    while not stopping.wait(POLL_S if is_late else START_POLL_S) and not processes.supervise_during(follower.has_owner):
+        if not is_late and (is_late := time.monotonic() > late_s):
+            write(_quorum_wait_message(folder))
+    return time.monotonic() > late_s
 
 
 def _await_worker(
-    follower: ScheduleFollower,
-    worker: SupervisedProcess,
-    terminal: DevTerminal,
-    supervise_during: Callable[[Callable[[], bool]], bool | None],
-    stopping: Event,
+    follower: ScheduleFollower, processes: LocalProcesses, terminal: DevTerminal, stopping: Event
 ) -> None:
     """Wait for the worker to connect. Until then, the cluster would report that no worker has its tasks."""
     deadline_s = time.monotonic() + WORKER_READY_S
-    while not supervise_during(partial(follower.has_worker, terminal.incarnation)):
+    while not processes.supervise_during(partial(follower.has_worker, terminal.incarnation)):
         terminal.print_task_output()
-        if not worker.is_running() or stopping.wait(WORKER_POLL_S):  # a worker that failed may be waiting for an edit
+        if not processes.worker.is_running() or stopping.wait(START_POLL_S):  # it may be waiting for an edit
             return
         if time.monotonic() > deadline_s:
             terminal.write(_SLOW_WORKER)
             return
 
 
-def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], stop: _StopRequest) -> None:
+def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], stop: StopRequest) -> None:
     """Print what becomes of the running work. A voter that does not answer must not delay a forced stop."""
     write("stopping; press Ctrl-C again to force it")
     messages = DaemonThread("running-work").submit(follower.still_running_messages)
@@ -211,20 +219,6 @@ def _announce_stop(follower: ScheduleFollower, write: Callable[[str], None], sto
             for message in messages.result():
                 write(message)
             return
-
-
-def _supervise_during[T](
-    background: DaemonThread, processes: Collection[SupervisedProcess], stopping: Event, call: Callable[[], T]
-) -> T | None:
-    """Run a call in a thread, restarting exited processes meanwhile; return its result, None on shutdown."""
-    # A request can block on an unresponsive worker, so handle signals and restarts meanwhile.
-    future = background.submit(call)
-    while not stopping.is_set():
-        for each in processes:
-            each.restart_if_exited()
-        if concurrent.futures.wait([future], POLL_S).done:
-            return future.result()
-    return None
 
 
 def _folder_of(file: Path | None, data: Path | None) -> Path:
@@ -263,7 +257,7 @@ def _now_ms() -> int:
 
 def _quorum_wait_message(folder: Path) -> str:
     """Return a message naming the remote voters needed for a quorum. Raises Failure if all voters are local."""
-    local = _local_voter_names(folder)
+    local = local_voter_names(folder)
     remote = sorted(load_node(folder / f"{local[0]}.toml").voters.keys() - local)
     if not remote:
         raise Failure(f"the voter is not responding; its log is {folder / f'{local[0]}.log'}")
@@ -321,7 +315,7 @@ def is_reachable(url: str) -> bool:
 
 
 @contextmanager
-def _stop_on_signal(stop: _StopRequest, *, is_dev: bool) -> Iterator[None]:
+def _stop_on_signal(stop: StopRequest, *, is_dev: bool) -> Iterator[None]:
     """Request a stop at SIGINT, SIGTERM or SIGHUP. A further SIGINT forces it, or under `up` raises KeyboardInterrupt.
 
     Restores the previous handlers on exit.
@@ -346,103 +340,17 @@ def _stop_on_signal(stop: _StopRequest, *, is_dev: bool) -> Iterator[None]:
             signal.signal(each, handler)
 
 
-def _local_voter_names(folder: Path) -> list[str]:
-    """Return the sorted stems of the folder's `node*.toml` files, except for voters that await another host.
-
-    If no voter is advertised at an address of this host, as behind NAT, all count as local.
-    """
-    nodes = {file.stem: load_node(file) for file in sorted(folder.glob("node*.toml"))}
-    here = [name for name, node in nodes.items() if is_local(urlsplit(node.voters[node.name]).hostname or "")]
-    return here or list(nodes)
-
-
-@contextmanager
-def _supervise_processes(
-    folder: Path, modules: Sequence[str], terminal: DevTerminal, stop: _StopRequest, *, is_dev: bool
-) -> Iterator[dict[str, SupervisedProcess]]:
-    """Run the voters, worker and console, yield them by name, and stop them on exit.
-
-    Raises Unfit if a data folder is missing.
-    """
-    if is_dev:  # now, because an upgrade may replace the code before the stop
-        from fencepost.process.dev.forced_stop import WorkerStop  # noqa: PLC0415 - loads aiohttp, which `up` does not need
-    started: dict[str, SupervisedProcess] = {}
-    voters = _local_voter_names(folder)
-    for name in voters:  # check first, or the worker might report the missing folder misleadingly
-        require_disk(load_node(folder / f"{name}.toml").data_dir)
-    try:
-        programs = {name: ["runner", "--trust-clock"] if is_dev else ["runner"] for name in voters}
-        # Unless this is a container's main process, commands outlive the worker and its next incarnation reattaches.
-        hand_over = ["--hand-over"] if stop_scope(hands_over=True) is Stopping.PROCESS else []
-        programs["worker"] = ["worker", *hand_over, *(word for module in modules for word in ("--tasks", module))]
-        programs["console"] = ["console"]
-        for name, words in programs.items():
-            argv = [sys.executable, "-m", "fencepost", *words, "--config", str(folder / f"{name}.toml")]
-            log = folder / f"{name}.log"
-            is_worker = name == "worker"
-            reloads = is_worker and is_dev and bool(modules)
-            variables = {LOCAL_CONFIG_VARIABLE: str(folder / "operator.toml")} if is_worker else {}
-            started[name] = SupervisedProcess(
-                name,
-                argv,
-                log,
-                terminal.write,
-                defers_sigterm=is_worker,
-                is_dev=is_dev,
-                is_reloadable=reloads,
-                variables=variables,
-                on_link=terminal.serve_worker if is_worker else None,
-            )
-        yield started
-    except Failure:
-        for each in [*started.values()][: len(voters)]:
-            each.kill()  # on SIGTERM, a voter would wait for reports from a worker that may be gone
-        raise
-    finally:
-        if is_dev and "worker" in started:
-            worker_stop = WorkerStop(started["worker"], folder / "worker.toml", terminal)
-            _stop_dev(folder, started, worker_stop, terminal, stop)
-        else:
-            timeout_s = _host_shutdown_timeout_s(folder)
-            for each in reversed(started.values()):  # the worker first: the voter must receive its final reports
-                each.stop(timeout_s)
-
-
-def _stop_dev(
-    folder: Path,
-    started: dict[str, SupervisedProcess],
-    worker_stop: WorkerStop,
-    terminal: DevTerminal,
-    stop: _StopRequest,
-) -> None:
-    """Stop the worker, and then the others. A forced stop also stops the commands, which otherwise keep running."""
-    stop.stopping.set()  # also after an error, so that no debugger waits for input
-    timeout_s = _host_shutdown_timeout_s(folder)
-    messages = worker_stop.drain(timeout_s, lambda: stop.is_forced)
-    for each in reversed(started.values()):
-        each.stop(timeout_s, lambda: stop.is_forced)
-    if stop.is_forced:
-        messages += worker_stop.stop_commands()
-    with suppress(OutputError):  # a closed terminal may be the reason for this stop
-        terminal.print_task_output()
-        for message in messages:
-            terminal.write(message)
-
-
-def _host_shutdown_timeout_s(folder: Path) -> float | None:
-    """If the host is shutting down, obtain from systemd the time that the worker may need, and return it."""
-    if not is_host_shutting_down(os.environ):
-        return None
-    timing = Timing()
-    with suppress(InputError, Unfit):  # the file may have been edited since the worker read it
-        timing = load_worker(folder / "worker.toml").timing
-    return extend_stop_timeout(os.environ, timing)
+def _announce_console(console: str, config: ClientConfig, write: Callable[[str], None], stopping: Event) -> None:
+    has_link = console.startswith("http:")  # the token is sent only over loopback
+    link = _fetch_sign_in_link(console, config, partial(_sleep, stopping)) if has_link else None
+    if not stopping.is_set():
+        write(f"console: {link or console}{'' if link is None else ' (single-use sign-in link)'}")
 
 
 def _fetch_sign_in_link(console: str, config: ClientConfig, sleep: Callable[[float], None]) -> str | None:
     """Return a single-use URL that signs in with the client's credential; None if the console provides none.
 
-    Waits about 10 s for the console and a voter to start.
+    Waits about 30 s for the console and a voter to start.
     """
     for _ in range(LINK_TRIES):
         connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=LINK_TIMEOUT_S)

@@ -1,5 +1,6 @@
 """Keeps a cluster in sync with one schedule file, and prints the results of its runs."""
 
+import dataclasses
 from base64 import b64decode
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -32,7 +33,7 @@ from fencepost.models.runs import EventForm, RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.status.cluster import MAX_SOURCE_CHARS, REPORT_REFUSAL, REPORT_REFUSAL_S, RefusalBody
 from fencepost.models.wording import abbreviate, printable
-from fencepost.process.dev.loading_process import Loaded, load_in_new_process
+from fencepost.process.dev.loading_process import Loaded, ask_new_process, load_in_new_process
 from fencepost.process.source_notes import source_notes
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
@@ -68,6 +69,12 @@ def preload(file: Path | None, modules: Sequence[str]) -> Preloaded:
     """Load the definitions before the cluster starts. Raises InputError if they cannot be followed."""
     versions = _watched_versions(file)
     return Preloaded(versions, _load_watched_file(file, modules, allow_empty=True))
+
+
+def preload_edited(file: Path | None, modules: Sequence[str]) -> Preloaded:
+    """Load the definitions after an edit of the modules. The result holds any errors."""
+    versions = _watched_versions(file)
+    return Preloaded(versions, ask_new_process([] if file is None else [str(file)], modules, allow_empty=True))
 
 
 def _load_watched_file(file: Path | None, modules: Sequence[str], *, allow_empty: bool) -> Loaded:
@@ -134,6 +141,7 @@ class ScheduleFollower:
         self._file_versions: _Versions | None = None
         self._last_error = ""
         self._replaced_workers: set[str] | None = None
+        self._after_reload: Preloaded | None = None
         self._since = format_timestamp(now_ms())
         self._last_revision = -1
         self._changed_runs: dict[str, None] = {}  # IDs that are yet to be fetched, oldest change first
@@ -141,10 +149,16 @@ class ScheduleFollower:
         self._reported_unrunnable: set[str] = set()
         self._notes: list[str] = []
 
+    @property
+    def has_backlog(self) -> bool:
+        """Whether `report_runs` knows of runs that it has yet to print."""
+        return bool(self._changed_runs)
+
     def has_owner(self) -> bool:
-        """Return whether the cluster is reachable and has an owner."""
+        """Return whether the cluster has an owner. Asks only once, because a backoff would delay the start."""
+        client = dataclasses.replace(self._client, retry=dataclasses.replace(self._client.retry, total_s=0.0))
         try:
-            return self._client.read(api.status()).value.owner is not None
+            return client.read(api.status()).value.owner is not None
         except Failure:
             return False
 
@@ -152,11 +166,12 @@ class ScheduleFollower:
         """Return whether this incarnation of a worker has connected, so that the cluster knows its tasks."""
         return incarnation is not None and incarnation in self._fetch_incarnations()
 
-    def prepare_for_reload(self) -> None:
-        """Print the tasks that delay the reload, and plan to apply again once another worker has connected.
+    def prepare_for_reload(self, edited: Preloaded | None = None) -> None:
+        """Print the tasks that delay the reload, and plan to apply `edited` once another worker has connected.
 
         The current worker could reject the arguments of an edited task.
         """
+        self._after_reload = None if edited is None or edited.loaded.errors else edited
         current = self._replaced_workers = self._fetch_incarnations()
         with suppress(Failure):
             # A hung task's run is Cancelling after a cancellation, and Unknown after its timeout.
@@ -197,6 +212,7 @@ class ScheduleFollower:
         """
         if self._replaced_workers is not None and self._fetch_incarnations() - self._replaced_workers:
             self._replaced_workers = self._file_versions = None
+            preloaded = self._after_reload
         known = self._file_versions
         if known is not None and all(_file_version(path) == stamp for path, stamp in known.items()):
             self._follow_up_refusal()

@@ -23,10 +23,18 @@ def imported_folders() -> list[str]:
         with suppress(AttributeError, KeyError, TypeError):  # it has no file
             attributes = object.__getattribute__(module, "__dict__")  # does not load a lazy module
             found.update(map(Path, attributes.get("__path__") or [Path(attributes["__file__"]).parent]))
+    return _without_installed(found)
+
+
+def search_folders() -> list[str]:
+    """Return the folders in which a new process would look for the application's modules."""
+    return _without_installed(map(Path, ["", *sys.path]))
+
+
+def _without_installed(folders: Iterable[Path]) -> list[str]:
     stdlib = sysconfig.get_path("stdlib")
-    return [
-        str(each.absolute()) for each in found if _INSTALLED.isdisjoint(each.parts) and not each.is_relative_to(stdlib)
-    ]
+    own = [each for each in folders if _INSTALLED.isdisjoint(each.parts) and not each.is_relative_to(stdlib)]
+    return [str(each.absolute()) for each in own]
 
 
 def scan_sources(folders: Iterable[str]) -> Versions:

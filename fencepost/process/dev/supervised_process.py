@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from fencepost import dev_link
 from fencepost.config.worker_variables import OVERRIDES
@@ -25,8 +25,8 @@ STOP_TIMEOUT_S: Final = 45.0
 MIN_UPTIME_S: Final = 10.0
 """A process that exits sooner counts as a failed start."""
 MAX_FAILED_STARTS: Final = 3
+EXIT_POLL_S: Final = 0.02
 
-_EXIT_POLL_S: Final = 0.02
 _NOT_INHERITED: Final = frozenset({"NOTIFY_SOCKET", *OVERRIDES})
 """The socket is the supervisor's, and the overrides are meant for an application's own workers."""
 _PR_SET_PDEATHSIG: Final = 1
@@ -40,8 +40,33 @@ os.execv(sys.argv[2], sys.argv[2:])
 """A wrapper script instead of `preexec_fn`, which can deadlock in a process with threads."""
 
 
+class _Child(NamedTuple):
+    """One start of a process. Under `dev`, it has a `dev_link`."""
+
+    process: subprocess.Popen[bytes]
+    link: socket.socket | None
+
+    def send(self, kind: dev_link.Kind) -> None:
+        assert self.link is not None, "only `dev` reloads"
+        dev_link.send(self.link, kind)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def close_link(self) -> None:
+        if self.link is not None:
+            with suppress(OSError):  # on macOS, if the other end is closed
+                self.link.shutdown(socket.SHUT_RDWR)  # a task's forked child may hold the other end open
+            self.link.close()
+
+
 class SupervisedProcess:
-    """A supervised Fencepost process. The kernel kills it if the supervisor dies, which is as safe as a stop."""
+    """A supervised Fencepost process. The kernel kills it if the supervisor dies, which is as safe as a stop.
+
+    Attributes:
+        is_reloading: it was asked to exit for a reload, and has not been replaced yet.
+    """
 
     def __init__(
         self,
@@ -55,6 +80,7 @@ class SupervisedProcess:
         is_dev: bool = False,
         is_reloadable: bool = False,
         variables: Mapping[str, str] | None = None,
+        descriptors: Sequence[int] = (),
         on_link: Callable[[socket.socket], None] | None = None,
     ) -> None:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
@@ -67,39 +93,39 @@ class SupervisedProcess:
             is_dev: give it a socket from this process (`dev_link`).
             is_reloadable: after failed starts, wait for `reload` instead of raising, because an edit may fix them.
             variables: added to its environment.
+            descriptors: inherited at each start.
             on_link: at each start, receives its own copy of this end of that socket.
         """
         self._name, self._argv, self._log, self._write, self._mono_s = name, argv, log, write, mono_s
         self._blocked = [signal.SIGTERM] if defers_sigterm else []
-        self._variables = variables or {}
+        self._variables, self._descriptors = variables or {}, descriptors
         self._failed_starts = 0
         self._is_first_start = True
         self._is_dev, self._is_reloadable = is_dev, is_reloadable
-        self._link: socket.socket | None = None
         self._on_link = on_link
-        self._is_reloading = self._awaits_edit = False
-        self._start()
+        self._successor: _Child | None = None
+        self.is_reloading = self._awaits_edit = False
+        self._start(self._spawn())
 
-    def _start(self) -> None:
-        """Spawn the child in its own session, appending its output to the log; it dies with this process."""
-        self._started_s = self._mono_s()
+    def _spawn(self, *, is_held: bool = False) -> _Child:
+        """Spawn a child in its own session, appending its output to the log; it dies with this process."""
         env = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
         env.update(self._variables)
+        if is_held:
+            env[dev_link.HELD_VARIABLE] = "1"
         wrapper = [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid())]
         with self._log.open("ab") as log, ExitStack() as stack:
-            inherited = []
+            link, inherited = None, [*self._descriptors]
             if self._is_dev:
-                self._close_link()
-                self._link, other_end = socket.socketpair()
+                link, other_end = socket.socketpair()
                 stack.enter_context(other_end)
-                inherited, env[dev_link.VARIABLE] = [other_end.fileno()], str(other_end.fileno())
-                if self._on_link is not None:
-                    self._on_link(self._link.dup())
+                inherited.append(other_end.fileno())
+                env[dev_link.VARIABLE] = str(other_end.fileno())
             stack.callback(
                 signal.pthread_sigmask, signal.SIG_SETMASK, signal.pthread_sigmask(signal.SIG_BLOCK, self._blocked)
             )
             # A new session, so that Ctrl-C reaches only the supervisor.
-            self._process = subprocess.Popen(  # noqa: S603 -- our own program
+            process = subprocess.Popen(  # noqa: S603 -- our own program
                 [*wrapper, *self._argv] if platform.system() == "Linux" else self._argv,
                 env=env,
                 pass_fds=inherited,
@@ -108,30 +134,51 @@ class SupervisedProcess:
                 stderr=log,
                 start_new_session=True,
             )
+        return _Child(process, link)
 
-    def _close_link(self) -> None:
-        if self._link is not None:
-            with suppress(OSError):  # on macOS, if the other end is closed
-                self._link.shutdown(socket.SHUT_RDWR)  # a task's forked child may hold the other end open
-            self._link.close()
-            self._link = None
+    def _start(self, child: _Child) -> None:
+        self._child, self._started_s = child, self._mono_s()
+        if child.link is not None and self._on_link is not None:
+            self._on_link(child.link.dup())
+
+    def _restart(self) -> None:
+        """Replace the process, which has exited. A successor begins only after `reload`."""
+        self._child.close_link()
+        if self.is_reloading and self._successor is not None and self._successor.process.poll() is None:
+            successor, self._successor = self._successor, None
+            self._start(successor)
+            successor.send("start")
+        else:
+            self._start(self._spawn())
+        self.is_reloading = self._is_first_start = False
+
+    def prepare_successor(self) -> None:
+        """Spawn the process of the next `reload`. It imports Fencepost, and then waits until this one has exited."""
+        self.discard_successor()
+        self._successor = self._spawn(is_held=True)
+
+    def discard_successor(self) -> None:
+        """Kill the waiting process, if any. It has opened nothing, and its libraries may be outdated by the next edit."""
+        if self._successor is not None:
+            self._successor.kill()
+            self._successor.close_link()
+            self._successor = None
 
     @property
     def pid(self) -> int:
-        return self._process.pid
+        return self._child.process.pid
 
     def is_running(self) -> bool:
-        return self._process.poll() is None
+        return self._child.process.poll() is None
 
     def has_succeeded(self) -> bool:
         """Return whether it has exited with status 0."""
-        return self._process.poll() == 0
+        return self._child.process.poll() == 0
 
     def reload(self) -> None:
         """Ask the process to exit once it is idle, however long that takes. `restart_if_exited` then replaces it."""
-        assert self._link is not None, "only `dev` reloads"
-        dev_link.send(self._link, "reload")
-        self._is_reloading, self._awaits_edit, self._failed_starts = True, False, 0
+        self._child.send("reload")
+        self.is_reloading, self._awaits_edit, self._failed_starts = True, False, 0
 
     def restart_if_exited(self) -> None:
         """If the process has exited, restart it, and print why it exited unless that was requested.
@@ -139,12 +186,11 @@ class SupervisedProcess:
         Raises:
             Failure: it refused its first start with an error, or failed `MAX_FAILED_STARTS` starts in a row.
         """
-        code = self._process.poll()
+        code = self._child.process.poll()
         if code is None or self._awaits_edit:
             return
-        if self._is_reloading:
-            self._is_reloading = self._is_first_start = False
-            self._start()
+        if self.is_reloading:
+            self._restart()
             return
         reason = _exit_reason(self._log) if code > 0 else ""
         exit_text = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {_signal_name(-code)}"
@@ -155,8 +201,7 @@ class SupervisedProcess:
             return
         if self._failed_starts == MAX_FAILED_STARTS or (reason and self._is_first_start):
             raise Failure(f"{self._name} {exit_text}; its log is {self._log}")
-        self._is_first_start = False
-        self._start()
+        self._restart()
         self._write(f"{self._name} {exit_text}, and was restarted; its log is {self._log}")
 
     def stop(self, timeout_s: float | None = None, is_forced: Callable[[], bool] = lambda: False) -> None:
@@ -164,19 +209,19 @@ class SupervisedProcess:
         with suppress(KeyboardInterrupt):
             self.terminate(timeout_s, is_forced)
         self.kill()
-        self._close_link()
+        self._child.close_link()
 
     def terminate(self, timeout_s: float | None, is_forced: Callable[[], bool]) -> None:
         """Send SIGTERM, and wait until the process exits, the timeout passes or the stop is forced."""
-        self._process.terminate()
+        self.discard_successor()
+        self._child.process.terminate()
         until_s = time.monotonic() + (timeout_s or STOP_TIMEOUT_S)
         while self.is_running() and not is_forced() and time.monotonic() < until_s:
-            time.sleep(_EXIT_POLL_S)
+            time.sleep(EXIT_POLL_S)
 
     def kill(self) -> None:
         """Send SIGKILL and wait for the exit."""
-        self._process.kill()
-        self._process.wait()
+        self._child.kill()
 
 
 def _signal_name(number: int) -> str:

@@ -23,6 +23,7 @@ def limit_collection_pauses() -> None:
     gc.freeze()
     # Python starts a full collection itself only if `announce_full_collections` has fallen far behind.
     gc.set_threshold(YOUNG_OBJECTS, YOUNG_COLLECTIONS, 2 * MIDDLE_COLLECTIONS)
+    gc.enable()
 
 
 async def announce_full_collections(long_work: Callable[[], AbstractAsyncContextManager[object]]) -> NoReturn:

@@ -16,7 +16,12 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.config.secret_source import SecretSource
 from fencepost.config.worker_variables import MEMORY_VARIABLE, restart_variables
 from fencepost.log import get_logger
-from fencepost.process.dev.dev_worker import exit_soon_under_dev, is_reload_requested, run_until_reload
+from fencepost.process.dev.dev_worker import (
+    await_predecessor,
+    exit_soon_under_dev,
+    is_reload_requested,
+    run_until_reload,
+)
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.legacy.ledger_upgrade import await_migrated_voters
 from fencepost.process.shutdown import exit_after, exit_now, exit_on, log_failures
@@ -91,6 +96,7 @@ def run(
             not delegated; nothing on disk was changed.
     """
     remember_sigterm()
+    await_predecessor()
     handle_sighup()
     notify_systemd(os.environ, b"READY=1")  # for units with Type=notify: the signal is no longer fatal
     scope = stop_scope(hands_over=hands_over)

@@ -15,7 +15,7 @@ from fencepost.doctor.facts import Probe
 from fencepost.main import main
 from fencepost.models.status.consoles import ConsoleForm
 from fencepost.process.certificates import load_voter_tls
-from fencepost.process.dev import one_machine
+from fencepost.process.dev.local_processes import local_voter_names
 from fencepost.process.voter.console_probe import probe_console, probe_context
 
 
@@ -53,14 +53,14 @@ def test_doctor_names_a_listener_that_resolves_to_loopback(folder):
 
 def test_voters_that_await_other_hosts_are_neither_checked_nor_started_here(folder):
     assert "note two is not an address of this host" in report(folder / "node2.toml")
-    assert one_machine._local_voter_names(folder) == ["node1"]
+    assert local_voter_names(folder) == ["node1"]
 
 
 def test_a_voter_behind_nat_is_local(folder):
     for name in ("node1", "node3"):
         (folder / f"{name}.toml").unlink()
     assert "not an address of this host" not in report(folder / "node2.toml")
-    assert one_machine._local_voter_names(folder) == ["node2"]
+    assert local_voter_names(folder) == ["node2"]
 
 
 @pytest.mark.parametrize("is_own", [True, False])

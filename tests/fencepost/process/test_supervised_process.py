@@ -1,5 +1,7 @@
 """Supervision of a child process that exits unexpectedly."""
 
+import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -49,3 +51,37 @@ def test_a_process_killed_by_a_real_time_signal_is_restarted(tmp_path):
     wait_for("a restart", lambda: process.restart_if_exited() or bool(messages))
     process.stop()
     assert "worker was killed by signal 40, and was restarted" in messages[0]
+
+
+RELOADED_CHILD = """
+import os, socket, sys
+link = socket.socket(fileno=int(os.environ["FENCEPOST_DEV_PIPE"])).makefile()
+print("held" if "FENCEPOST_DEV_HELD" in os.environ else "free", flush=True)
+for line in link:
+    print(line.split('"')[1], flush=True)
+    if "reload" in line:
+        open(sys.argv[1]).read()
+        sys.exit(print("exit"))
+"""
+
+
+def test_a_successor_starts_only_after_its_predecessor_has_exited(tmp_path):
+    log, release = tmp_path / "log", tmp_path / "release"
+    os.mkfifo(release)
+    argv = [sys.executable, "-IS", "-c", RELOADED_CHILD, str(release)]
+    process = SupervisedProcess("worker", argv, log, pytest.fail, is_dev=True)
+
+    def supervise_until(word):
+        wait_for(word, lambda: process.restart_if_exited() or word in log.read_text())
+
+    try:
+        supervise_until("free")
+        process.prepare_successor()
+        supervise_until("held")
+        process.reload()
+        supervise_until("reload")
+        release.write_text("")
+        supervise_until("start")
+    finally:
+        process.stop()
+    assert log.read_text().split() == ["free", "held", "reload", "exit", "start"]

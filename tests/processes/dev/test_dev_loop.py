@@ -72,6 +72,20 @@ def test_an_edit_is_loaded_once_it_is_valid_and_running_tasks_have_finished(proj
     assert '"level"' not in output.read_text()
 
 
+def test_the_start_and_a_reload_each_import_the_application_twice(project):
+    jobs = "import sys\nprint('worker' if 'worker' in sys.argv else 'loader', file=open('imports', 'a'))\n" + JOBS
+    (project / "jobs.py").write_text(jobs.format(parameter="name", value="Ada"))
+    with dev(project, "--tasks", "jobs") as (_, output), client_of_started(output) as client:
+        client.submit("slow", namespace="demo", id="a")
+        wait_for_line(output, "slow began")
+        (project / "jobs.py").write_text(jobs.format(parameter="name", value="Bob"))
+        wait_for_line(output, "slow (demo/job:a); if one hangs")
+        assert (project / "imports").read_text().split() == ["loader", "worker", "loader"]
+        (project / "go").touch()
+        wait_for_line(output, "hello Bob")
+    assert (project / "imports").read_text().split() == ["loader", "worker", "loader", "worker"]
+
+
 def client_of_started(output):
     wait_for_line(output, "hello Ada")
     return client_of(output.parent)

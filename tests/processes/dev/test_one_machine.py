@@ -88,6 +88,7 @@ def test_commands_survive_a_kill_and_are_reattached_on_the_next_start(tmp_path: 
         )
     try:
         wait_for("the schedule", lambda: "demo/long created" in (tmp_path / "first").read_text())
+        wait_for("the console", lambda: "console" in child_pids(tmp_path / ".fencepost"))
         assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         env = {**ENVIRON, "FENCEPOST_CONFIG": ".fencepost/operator.toml"}
         assert subprocess.run([*FENCEPOST, "trigger", "demo/long"], cwd=tmp_path, env=env, check=False).returncode == 0
@@ -127,7 +128,7 @@ def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
             os.kill(began["worker"], signal.SIGKILL)
         elif "worker was killed by SIGKILL, and was restarted" in text:
             os.kill(began["node1"], signal.SIGCONT)
-        elif "demo/hello Succeeded" in text and len(child_pids(tmp_path / ".fencepost")) == len(began):
+        elif "demo/hello Succeeded" in text and began and began.keys() <= child_pids(tmp_path / ".fencepost").keys():
             began.clear()  # a second one would end it at once
             os.kill(os.getpid(), signal.SIGINT)
 

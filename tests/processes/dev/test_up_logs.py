@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 import fencepost
-from tests.support.one_machine import child_pids, fencepost_on_reserved_ports
+from tests.support.one_machine import child_pids, fencepost_on_reserved_ports, visit_console
 from tests.support.processes import ENVIRON, HANG_S, wait_for
 
 pytestmark = pytest.mark.processes
@@ -54,6 +54,7 @@ def read_until(process, text):
 
 
 def crash_console(folder):
+    visit_console(folder)
     pid = wait_for("the console", lambda: child_pids(folder).get("console"))
     os.kill(pid, signal.SIGKILL)
     wait_for("another console", lambda: child_pids(folder).get("console", pid) != pid)
