@@ -32,7 +32,7 @@ from fencepost.runner.management.advice.outstanding.outstanding_items import (
     describe,
     without_polls,
 )
-from fencepost.runner.management.api.status.outstanding_work import MAX_ITEMS, group_form
+from fencepost.runner.management.api.status.outstanding_work import MAX_ITEMS, group_forms
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
@@ -127,12 +127,12 @@ def _status_items(db: sqlite3.Connection) -> object:
 
 
 def _groups(db: sqlite3.Connection) -> object:
-    groups, _ = slices.complete(db, outstanding_rows.scan_groups(None, MAX_LISTED))
-    return [group_form(db, each, *newest, START_MS) for each in groups if (newest := outstanding_rows.newest(db, each))]
+    first = outstanding_rows.WorkScan(None).next_versions(db)[:MAX_LISTED]
+    return [form for namespace, work, _ in first for form in group_forms(db, namespace, work, START_MS)]
 
 
 def _counts(db: sqlite3.Connection) -> dict[str, int]:
-    return slices.complete(db, outstanding_rows.scan_groups(None, 0))[1]
+    return slices.complete(db, outstanding_rows.scan_counts(None))
 
 
 def _first_page(db: sqlite3.Connection) -> object:

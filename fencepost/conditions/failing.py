@@ -41,7 +41,7 @@ catalog: Final = Catalog()
     is_failed_work=True,
 )
 def _failing(status: StatusForm) -> Iterator[Finding]:
-    yield from failing_jobs(status)
+    yield from _failing_jobs(status)
     yield from (of_schedule(each, status) for each in status.troubled)
     if "troubled" in status.truncated:
         cause = f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy."
@@ -62,7 +62,7 @@ def _count_unlisted(status: StatusForm) -> str:
     return f" They have {count_work(status.unlisted_jobs, 'job')}." if status.unlisted_jobs else ""
 
 
-def failing_jobs(status: StatusForm) -> Iterator[Finding]:
+def _failing_jobs(status: StatusForm) -> Iterator[Finding]:
     """Yield the findings about failed one-off jobs, and about all work that is being retried."""
     by_task: dict[tuple[str, str], list[UnsuccessfulJobsForm]] = {}
     for each in status.unsuccessful_jobs:

@@ -13,6 +13,7 @@ from fencepost.models.status.conditions import ConditionKey, ContradictedForm, U
 from fencepost.models.status.latest_run import LatestRunForm
 
 NAME: Final = "outstanding"
+INTERRUPTED: Final = "jobs_interrupted"
 _WITHOUT_REQUIREMENT: Final[dict[str | None, str]] = {
     "earlier_definition": "Work is outstanding after an edit of its schedule: {}.",
     **dict.fromkeys((PERIOD_HELD, UPSTREAM_SETTLED), "Work is outstanding after a skip under `once`: {}."),
@@ -40,8 +41,9 @@ def key_of(namespace: str, name: str) -> ConditionKey:
 )
 def _outstanding(status: StatusForm) -> Iterator[Finding]:
     yield from map(_of_contradiction, status.contradicted)
-    yield from (of_required_work(each, status) for each in status.outstanding_groups)
-    yield from interrupted_jobs(status)
+    yield from (_of_required_work(each, status) for each in status.outstanding_groups)
+    interrupted = (each for each in status.unsuccessful_jobs if each.outcome == "interrupted")
+    yield from (_of_interrupted(each, status) for each in interrupted if not each.is_outstanding)
     if "outstanding_groups" in status.truncated:
         total = sum(status.outstanding_counts.values())
         unlisted = total - sum(each.count for each in status.outstanding_groups)
@@ -49,7 +51,7 @@ def _outstanding(status: StatusForm) -> Iterator[Finding]:
         yield Finding(cause, "*", count=max(unlisted, 1), awaits_decision=True)
 
 
-def of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Finding:
+def _of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Finding:
     latest = group.latest
     run = group.run or LatestRunForm(run_id=latest.run_id, state=latest.state, reason=latest.reason)
     is_running = group.stage == "rerunning" or group.upstream_problem == "running"
@@ -99,20 +101,13 @@ def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKe
     return list(map(health.unresolved_key, health.hosts_of(group.worker, status)))
 
 
-def interrupted_jobs(status: StatusForm) -> Iterator[Finding]:
-    """Yield a finding for each task whose latest interrupted job is not reported as required work."""
-    for each in status.unsuccessful_jobs:
-        if each.outcome == "interrupted" and not each.is_outstanding:
-            yield _of_interrupted(each, status)
-
-
 def _of_interrupted(jobs: UnsuccessfulJobsForm, status: StatusForm) -> Finding:
     number = count_work(jobs.count, "job", has_more=jobs.has_more, job_id=jobs.job_id)
     return Finding(
         f"Work needs a decision: {{}}. The latest run {describe_end(jobs)}",
         jobs.task,
         jobs.namespace,
-        problem="jobs_interrupted",
+        problem=INTERRUPTED,
         label=f"{jobs.namespace}/{jobs.task} ({number})",
         count=jobs.count,
         detail=describe_doubt(jobs),

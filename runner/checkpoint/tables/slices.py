@@ -6,7 +6,7 @@ find a row that changed meanwhile. Use it to choose rows, and then describe each
 
 import heapq
 import sqlite3
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
@@ -49,6 +49,16 @@ def batches[T](items: Iterable[T], size: int = SLICE_ROWS) -> Iterator[list[T]]:
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch
+
+
+def convert[T, U](items: Iterable[T], function: Callable[[T], U]) -> Sliced[list[U]]:
+    """Apply a cheap function to any number of items."""
+    results: list[U] = []
+    for batch in batches(items, INDEX_SLICE_ROWS):
+        results += map(function, batch)
+        if len(batch) == INDEX_SLICE_ROWS:
+            yield
+    return results
 
 
 def merge(sorted_parts: Iterable[Iterable[tuple[str, str, str]]]) -> Sliced[dict[FullName, str]]:

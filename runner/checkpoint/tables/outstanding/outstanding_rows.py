@@ -12,15 +12,15 @@ from collections import Counter
 from collections.abc import Collection
 from contextlib import ExitStack, closing
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from fencepost.models.outstanding.outstanding_work import Stage
 from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.slices import AFTER_ALL, INDEX_SLICE_ROWS, Sliced
+from fencepost.runner.checkpoint.tables.slices import AFTER_ALL, Sliced
 
 TASK_PREFIX: Final = "task:"
 """Precedes a task's name, or `endpoint:NAME`, in the `work` of a one-off job. A schedule's `work` is its ID."""
@@ -52,13 +52,10 @@ _REVISION_OF_TOTAL: Final = (
     " WHERE namespace = totals.namespace AND work = totals.work AND stage = totals.stage"
 )
 # An occurrence that joins a group raises its revision, and one that leaves lowers its count.
-_VERSIONS_AFTER: Final = (
-    f"SELECT namespace, work, group_concat(count || '@' || ({_REVISION_OF_TOTAL})) FROM outstanding_totals AS totals"
-    " WHERE (namespace, work) > (?, ?) GROUP BY namespace, work ORDER BY namespace, work LIMIT ?"
-)
-_TOTALS_AFTER: Final = (
-    "SELECT namespace, work, stage, count FROM outstanding_totals WHERE (namespace, work, stage) > (?, ?, ?)"
-    " AND namespace <= ? ORDER BY namespace, work, stage LIMIT ?"
+_VERSION: Final = f"group_concat(count || '@' || ({_REVISION_OF_TOTAL}))"
+_WORK_AFTER: Final = (
+    "SELECT namespace, work, {} FROM outstanding_totals AS totals WHERE (namespace, work) > (?, ?) AND namespace <= ?"
+    " GROUP BY namespace, work ORDER BY namespace, work LIMIT ?"
 )
 _SINCE_MS: Final = (
     "SELECT at_ms FROM events WHERE revision >= (SELECT MIN(revision) FROM outstanding INDEXED BY outstanding_by_revision"
@@ -128,32 +125,45 @@ def record_at(db: sqlite3.Connection, key: RunCursor) -> Run | SkipRange:
     return record
 
 
-def scan_groups(namespaces: Collection[str] | None, limit: int) -> Sliced[tuple[list[Group], dict[str, int]]]:
-    """Return the first groups of these namespaces, or of all, and the exact number of occurrences in each namespace."""
-    first, counts = list[Group](), Counter[str]()
-    spans = [("", AFTER_ALL)] if namespaces is None else [(each, each) for each in sorted(namespaces)]
-    for first_namespace, last_namespace in spans:
-        after, is_full = (first_namespace, "", ""), True
-        while is_full:
-            db = yield
-            rows = db.execute(_TOTALS_AFTER, (*after, last_namespace, INDEX_SLICE_ROWS)).fetchall()
-            first += (Group(*row) for row in rows[: limit - len(first)])
-            for namespace, work, stage, count in rows:
-                counts[namespace] += count
-                after = namespace, work, stage
-            is_full = len(rows) == INDEX_SLICE_ROWS
-    return first, dict(counts)
+class WorkScan:
+    """A pass over the schedules and tasks with outstanding work, in these namespaces or in all, a slice at a time."""
+
+    def __init__(self, namespaces: Collection[str] | None) -> None:
+        names = sorted(namespaces or (), reverse=True)
+        self._spans = [("", "", AFTER_ALL)] if namespaces is None else [(each, "", each) for each in names]
+
+    @property
+    def is_done(self) -> bool:
+        return not self._spans
+
+    def next_versions(self, db: sqlite3.Connection) -> list[tuple[str, str, str]]:
+        """Return the next pairs of namespace and work, each with a text that changes whenever its groups do."""
+        return self._select(db, _VERSION)
+
+    def next_counts(self, db: sqlite3.Connection) -> list[tuple[str, str, int]]:
+        return self._select(db, "SUM(count)")
+
+    def _select(self, db: sqlite3.Connection, aggregate: str) -> list[Any]:
+        span = self._spans.pop()
+        rows = db.execute(_WORK_AFTER.format(aggregate), (*span, slices.INDEX_SLICE_ROWS)).fetchall()
+        if len(rows) == slices.INDEX_SLICE_ROWS:
+            self._spans.append((*rows[-1][:2], span[2]))
+        return rows
+
+
+def scan_counts(namespaces: Collection[str] | None) -> Sliced[dict[str, int]]:
+    """Return the exact number of outstanding occurrences in each of these namespaces, or of all, that has some."""
+    scan, counts = WorkScan(namespaces), Counter[str]()
+    while not scan.is_done:
+        for namespace, _, count in scan.next_counts((yield)):
+            counts[namespace] += count
+    return dict(counts)
 
 
 def groups_of_work(db: sqlite3.Connection, namespace: str, work: str) -> list[Group]:
     """Return the groups of one schedule or task, ordered by stage."""
     query = f"SELECT namespace, work, stage, count FROM outstanding_totals WHERE {_OF_WORK} ORDER BY stage"
     return [Group(*row) for row in db.execute(query, (namespace, work))]
-
-
-def versions_after(db: sqlite3.Connection, after: tuple[str, str], limit: int) -> list[tuple[str, str, str]]:
-    """Return the next pairs of namespace and work, each with a text that changes whenever its groups do."""
-    return db.execute(_VERSIONS_AFTER, (*after, limit)).fetchall()
 
 
 def since_ms(db: sqlite3.Connection, group: Group) -> int:

@@ -76,6 +76,15 @@ class Verdict(NamedTuple):
     jobs: UnsuccessfulJobs | None = None
 
 
+class TaskFailures(NamedTuple):
+    """What a search found about NAMESPACE/TASK; see `Failures`."""
+
+    key: str
+    jobs: Sequence[UnsuccessfulJobs]
+    mass_failure: FailingTask | None
+    keeps_failing: bool
+
+
 @dataclass(slots=True)
 class Failures:
     """The result of one search. Its keys are NAMESPACE/TASK.
@@ -109,6 +118,15 @@ class Failures:
         )
         keep_failing = (key for key, keeps_failing in self.retried.items() if keeps_failing)
         return list(dict.fromkeys((*self.tasks, *interrupted, *keep_failing)))
+
+    @property
+    def by_urgency(self) -> list[str]:
+        """All tasks: those that page, and then those whose jobs are not reported as outstanding."""
+        undecided = (key for key, jobs in self.jobs.items() if not all(each.is_outstanding for each in jobs))
+        return list(dict.fromkeys((*self.paging, *undecided, *self.retried, *self.jobs)))
+
+    def of_task(self, key: str) -> TaskFailures:
+        return TaskFailures(key, self.jobs.get(key, ()), self.tasks.get(key), self.retried.get(key, False))
 
 
 def scan_failures(now_ms: int, previous: Failures) -> Sliced[Failures]:

@@ -36,6 +36,7 @@ from fencepost.runner.management.api.alerts.work_tracker import WorkTracker
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.api.status.probes import scan_overview
+from fencepost.runner.management.api.status.work_account import WorkAccount
 from fencepost.runner.management.forms.lost_work import is_under_review
 from fencepost.runner.owner.health_watch import HealthOp, HealthWatch
 from fencepost.runner.owner.problems import CHECK_EVERY_S, paging_facts, parse_ms, schedule_id_of
@@ -47,6 +48,8 @@ TRACKING_S: Final = 4.0
 """After reading schedules for this long, a check goes on with what it has, so that a long outage pages from its start."""
 COMPARED_PER_CHECK: Final = 5_000
 """While nothing changes, a comparison of more schedules, tasks and members is followed by so many checks without one."""
+SLICES_PER_PART: Final = 8
+"""The suspects in so many slices are sorted by name, and queued together."""
 STEPS_PER_SLICE: Final = 2_000
 SLICE_REST_S: Final = 0.005
 ENDINGS_PER_READ: Final = 5
@@ -100,7 +103,7 @@ class ConditionMonitor:
         self.epoch = epoch
         self._management = management
         self._reader = management.reader(_READER)
-        self._tracker = WorkTracker(management, epoch)
+        self._tracker = WorkTracker(epoch)
         self._watch = HealthWatch(management.console_url, (daily_pages or DailyPages()).sent_ms)
         self._compared_s: float | None = None
         # Those of the last comparison if it left nothing to do, and the checks that may therefore omit theirs.
@@ -117,13 +120,14 @@ class ConditionMonitor:
         unresolved = UnresolvedSearch(_READER)
         status = await self._reader.scan(scan_overview(self._management, _READER, sys.maxsize, unresolved=unresolved))
         undecided, conditions = _undecided(self._management, status), find_conditions(status)
-        work = WorkReader(self._management.owner, status, parse_ms(status.checked_at or status.now))
-        unlisted = await self._reader.scan(work.scan_jobs(self._management.failures.found, _READER))
+        now_ms, finds_late_work = parse_ms(status.checked_at or status.now), status.clock in {None, "ok"}
+        account = WorkAccount(self._management, _READER, now_ms, finds_late_work, SLICES_PER_PART, is_for_pages=True)
+        work = WorkReader(account, status)
         # An alert without members can end only once all work has been examined.
         self._tracker.may_pace = await self._reader.read(all_have_members)
         await self._track_work(work, until_s=began_s + TRACKING_S)
         await _run_paced(self._tracker.release())
-        unlisted += await _run_paced(map(work.of_unknown_runs, unresolved.further_required_forms()))
+        unlisted = await _run_paced(map(work.of_unknown_runs, unresolved.further_required_forms()))
         inputs = _Inputs(
             of_status=[paging_facts(each) for each in conditions if each.notify_after_s is not None],
             of_unlisted=await _run_paced(hash(paging_facts(each)) for each in unlisted),
@@ -137,7 +141,7 @@ class ConditionMonitor:
             return
         self._settled_inputs = None
         await self._observe(status, conditions, unlisted, inputs.undecided, began_s)
-        ops = await self._compare(work)
+        ops = await self._compare(status, now_ms)
         if not ops:
             self._settled_inputs = inputs
         for batch in _commands(ops):
@@ -174,15 +178,15 @@ class ConditionMonitor:
         of_work = chain(unlisted, self._tracker.conditions())
         await _run_paced(self._watch.observe(status, conditions, of_work, elapsed_s, undecided))
 
-    async def _compare(self, work: WorkReader) -> list[HealthOp]:
+    async def _compare(self, status: StatusForm, now_ms: int) -> list[HealthOp]:
         """Return the operations that bring the open alerts into line with the problems."""
         members = await self._reader.scan(scan_members())
         recorded = await self._reader.scan(scan_open_alerts(members))
         self._rest = (len(self._tracker) + sum(map(len, members.values()))) // COMPARED_PER_CHECK
         absent = await _run_paced(map(self._unless_pending, self._watch.absent_members(recorded)))
-        endings = await self._read_endings(absent, work.now_ms)
+        endings = await self._read_endings(absent, now_ms)
         ops: list[HealthOp] = []
-        for change in await _run_paced(self._watch.changes(work.status, recorded, endings)):
+        for change in await _run_paced(self._watch.changes(status, recorded, endings)):
             for op in change:
                 ops.append(await self._finish(op) if isinstance(op, PageDraft) else op)  # noqa: PERF401 -- awaits
         return ops

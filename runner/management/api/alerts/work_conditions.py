@@ -4,36 +4,25 @@ They are read together, so a symptom is never seen without its cause, nor late w
 """
 
 import sqlite3
-from dataclasses import dataclass
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.cluster.http.auth import Principal
 from fencepost.conditions import TYPES, failing, find_of_type, late, outstanding, unconfirmed
 from fencepost.conditions.definition import Condition, Finding, LateSpan
 from fencepost.models.outstanding.late import LateGroupForm, UnknownGroupForm
 from fencepost.models.status.cluster import StatusForm
-from fencepost.models.status.conditions import PausedForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import open_alerts
-from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
-from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX, Group
-from fencepost.runner.checkpoint.tables.slices import Sliced, batches
-from fencepost.runner.checkpoint.tables.status.failures import Failures
+from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX
 from fencepost.runner.management.api.outstanding import late_search
-from fencepost.runner.management.api.outstanding.late import late_forms
-from fencepost.runner.management.api.ports import Owner
-from fencepost.runner.management.api.status.failing_work import TASKS_PER_SLICE, with_tasks
-from fencepost.runner.management.api.status.outstanding_work import group_form
-from fencepost.runner.management.api.status.schedule_problems import troubled_forms
+from fencepost.runner.management.api.status.outstanding_work import latest_record
+from fencepost.runner.management.api.status.work_account import PAUSE_OVERDUE, Suspect, WorkAccount
 from fencepost.runner.owner.problems import parse_ms
 from fencepost.runner.schedule_spec import STRANDED
 
-OUTSTANDING: Final = outstanding.NAME
-LATE: Final = late.NAME
-UNHEALTHY: Final = failing.SCHEDULE
-PAUSE_OVERDUE: Final = "pause_overdue"
+_OF_WORK: Final = (failing.NAME, PAUSE_OVERDUE, outstanding.NAME, late.NAME)
 
 
 def work_id(namespace: str, work: str) -> str:
@@ -41,79 +30,50 @@ def work_id(namespace: str, work: str) -> str:
     return f"{namespace}/{work}" if work.startswith(TASK_PREFIX) else work
 
 
-@dataclass(frozen=True, slots=True)
 class WorkReader:
     """Reads conditions for one check.
 
-    Attributes:
-        status: it lists no schedules, and supplies the causes that concern the cluster.
+    Args:
+        status: it has none of the account's lists, and supplies the causes that concern the cluster.
     """
 
-    owner: Owner
-    status: StatusForm
-    now_ms: int
+    def __init__(self, account: WorkAccount, status: StatusForm) -> None:
+        self.account = account
+        self.sections = {each.problems[0]: each for each in account.sections}
+        self._status = replace(status, contradicted=[])
 
-    @property
-    def finds_late_work(self) -> bool:
-        """False while the clocks are in doubt."""
-        return self.status.clock in {None, "ok"}
-
-    def conditions(self, db: sqlite3.Connection, work: str, pause: PausedForm | None) -> list[Condition]:
-        """Return the conditions for a `work_id`."""
+    def conditions(self, db: sqlite3.Connection, work: str, evidence: Mapping[str, object]) -> list[Condition]:
+        """Return the conditions of a `work_id` that can page, given the evidence of each section's search."""
         namespace, is_task, subject = work.partition("/")
-        found: list[Condition] = []
         if not is_task:
             if (schedule := queries.schedule(db, work)) is None:
                 return []
             namespace, subject = schedule.spec.namespace, work
-            troubled = troubled_forms(db, [work], self.now_ms)
-            found += (_condition(failing.NAME, failing.of_schedule(each, self.status)) for each in troubled)
-        if pause is not None:
-            found += find_of_type(PAUSE_OVERDUE, replace(self.status, paused=[pause]))
-        found += (self._outstanding(db, group) for group in outstanding_rows.groups_of_work(db, namespace, subject))
-        if self.finds_late_work:
-            found += self._late(db, late_search.PossiblyLateWork(namespace, subject))
-        return list(map(_compact, found))
+        status = self._status
+        for name, section in self.sections.items():
+            status = section.examine(db, status, Suspect(namespace, subject, evidence[name]))
+        found = (each for name in _OF_WORK for each in find_of_type(name, status))
+        return [_compact(_with_times(db, each, status)) for each in found if each.notify_after_s is not None]
 
     def of_unknown_runs(self, group: UnknownGroupForm) -> Condition:
         """Return the condition of required work with Unknown runs, for a group that the status has no room for."""
-        return _compact(_condition(unconfirmed.NAME, unconfirmed.of_required_work(group, self.status)))
+        return _compact(Condition(TYPES[unconfirmed.NAME], unconfirmed.of_required_work(group, self._status)))
 
-    def scan_jobs(self, failures: Failures, principal: Principal) -> Sliced[list[Condition]]:
-        """Return the conditions of one-off jobs that page, other than those of required work."""
-        found: list[Condition] = []
-        for keys in batches(failures.paging, TASKS_PER_SLICE):
-            status = with_tasks((yield), self.status, keys, failures, principal, self.now_ms)
-            found += (_compact(_condition(failing.NAME, each)) for each in failing.failing_jobs(status))
-            found += (_compact(_condition(OUTSTANDING, each)) for each in outstanding.interrupted_jobs(status))
-        return [each for each in found if each.notify_after_s is not None]
 
-    def _outstanding(self, db: sqlite3.Connection, group: Group) -> Condition:
-        newest = outstanding_rows.newest(db, group)
-        assert newest is not None, "a group's total is deleted with its last entry"
-        form = group_form(db, group, *newest, self.now_ms)
-        form = replace(form, latest=replace(form.latest, job_id=None))  # a caller's text, which may be private
-        span = late_search.late_span_ms(db, newest[1])
+def _with_times(db: sqlite3.Connection, condition: Condition, status: StatusForm) -> Condition:
+    """Add the times on which only the pages of required work depend."""
+    finding = condition.finding
+    if condition.problem == late.NAME:
+        finding = replace(finding, since_ms=_late_since_ms(db, status.late[0], finding))
+    elif condition.problem == outstanding.NAME:
+        group = next(each for each in status.outstanding_groups if each.stage == finding.part)
+        record = latest_record(db, group)
+        assert record is not None, "described in the same read"
+        span = late_search.late_span_ms(db, record)
         finding = replace(
-            outstanding.of_required_work(form, self.status),
-            was_late=None if span is None else LateSpan(*span),
-            since_ms=parse_ms(form.since) if form.since else 0,
+            finding, was_late=span and LateSpan(*span), since_ms=parse_ms(group.since) if group.since else 0
         )
-        return _condition(OUTSTANDING, finding)
-
-    def _late(self, db: sqlite3.Connection, suspect: late_search.PossiblyLateWork) -> list[Condition]:
-        fleet = self.owner.fleet(queries.drained_workers(db))
-        forms = list(late_forms(db, [suspect], self.now_ms, fleet.diagnose))
-        found = []
-        for form in forms:
-            for each in find_of_type(LATE, replace(self.status, late=[form])):
-                finding = replace(each.finding, since_ms=_late_since_ms(db, form, each.finding))
-                found.append(replace(each, finding=finding))
-        return found
-
-
-def _condition(name: str, finding: Finding) -> Condition:
-    return Condition(TYPES[name], finding)
+    return replace(condition, finding=finding)
 
 
 def _late_since_ms(db: sqlite3.Connection, form: LateGroupForm, finding: Finding) -> int | None:

@@ -1,7 +1,7 @@
 """Keeps the conditions of single schedules and tasks from one check to the next.
 
-Every schedule can be in trouble at once, and reading them all takes far longer than a check may. So cheap *searches*
-list the work that may have a condition, and a check *examines* only the work whose entry is new, has changed or has
+Every schedule can be in trouble at once, and reading them all takes far longer than a check may. So the cheap searches
+of `work_account.py` list the work that may have a condition, and a check *examines* only the work whose entry is new, has changed or has
 gone, and a fixed number of the rest in turn. With few problems, that is all of them in every check.
 
 After its first pass, a search reads a fixed number of slices in each check, and reports what it finds part by part.
@@ -15,37 +15,23 @@ a comparison and a page. A few suspects that appear by themselves are another in
 
 import sqlite3
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
+from fencepost.conditions import failing, late, outstanding
 from fencepost.conditions.definition import Condition
-from fencepost.models.status.conditions import PausedForm
 from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
-from fencepost.runner.checkpoint.tables.schedules import schedule_lists, stalls
-from fencepost.runner.checkpoint.tables.schedules.busy_schedules import BusyScan
 from fencepost.runner.checkpoint.tables.slices import Sliced
-from fencepost.runner.management.api.alerts.work_conditions import (
-    LATE,
-    OUTSTANDING,
-    PAUSE_OVERDUE,
-    UNHEALTHY,
-    WorkReader,
-    work_id,
-)
+from fencepost.runner.management.api.alerts.work_conditions import WorkReader, work_id
 from fencepost.runner.management.api.alerts.work_queue import Lane, WorkQueue
-from fencepost.runner.management.api.outstanding import late_search
-from fencepost.runner.management.api.service import Management
-from fencepost.runner.management.api.status import schedule_problems
+from fencepost.runner.management.api.status.work_account import PAUSE_OVERDUE, SUSPECTED, Section, Suspect
 from fencepost.runner.owner.problems import paging_facts
-from fencepost.runner.schedule_spec import FullName
 
 SEARCH_SLICES_PER_CHECK: Final = 30
 """For each search, after its first pass."""
-SLICES_PER_PART: Final = 8
-"""The suspects in so many slices are sorted by name, and queued together."""
 RECHECKED: Final = 200
 """Per check, both of the work that calls for a page and of the work that may come to."""
 OUTAGE_SIZE: Final = 2_000
@@ -61,17 +47,17 @@ SLICES_PER_ROUND: Final = 16
 READS_PER_ROUND: Final = 10
 WORK_PER_READ: Final = 5
 """A schedule with a long backfill takes milliseconds."""
+_ORDER_OF_PAGES: Final = (failing.JOBS, outstanding.NAME, late.NAME, failing.SCHEDULE, PAUSE_OVERDUE)
+"""The sections of the account."""
 _RECHECK_LANE: Final[Lane] = ("", "")
 _PASSING_LANE: Final[Lane] = ("", "passing")
-_LISTED: Final = "listed"
-"""The entry of a search that shows only that work is a suspect."""
 
 Read = Callable[[sqlite3.Connection], None]
 
 
 @dataclass(slots=True)
 class _Search:
-    """The search for one condition, and the findings of that condition.
+    """The search of one section, and the conditions that come from it.
 
     Attributes:
         entries: by `work_id`, in the order in which pages name them. A value changes if the condition may have. It is
@@ -112,11 +98,11 @@ class WorkTracker:
         may_pace: False makes it examine a backlog as fast as other work.
     """
 
-    def __init__(self, management: Management, epoch: int) -> None:
+    def __init__(self, epoch: int) -> None:
         self.changes = 0
         self.may_pace = False
-        self._management = management
-        self._searches = {name: _Search() for name in (OUTSTANDING, LATE, UNHEALTHY, PAUSE_OVERDUE)}
+        self._searches = {name: _Search() for name in _ORDER_OF_PAGES}
+        self._section_of: dict[str, str] = {}  # by `Condition.problem`
         self._queue = WorkQueue(epoch)
         self._paging_counts = Counter[Lane]()
         self._outages = set[Lane]()
@@ -127,7 +113,6 @@ class WorkTracker:
         # In the order of their last examination. Time alone can make the `watched` work call for a page.
         self._paging, self._watched = OrderedDict[str, None](), OrderedDict[str, None]()
         self._new_suspects = defaultdict[Lane, list[str]](list)  # since the last check began
-        self._now_ms = 0
         self._finds_late_work = False
         self._has_seen_all = False
 
@@ -138,7 +123,7 @@ class WorkTracker:
     @property
     def undecided(self) -> Collection[str]:
         """The conditions whose absence proves nothing, because some work outside a backlog has never been examined."""
-        return () if self._has_seen_all else self._searches.keys()
+        return () if self._has_seen_all else self._section_of.keys()
 
     def is_pending(self, schedule_id: str) -> bool:
         """Return whether `conditions` may lack some of a schedule's."""
@@ -146,7 +131,9 @@ class WorkTracker:
 
     def may_find_more(self, name: str, namespace: str) -> bool:
         """Return whether suspects of a condition have yet to be listed or examined. The namespace "" stands for all."""
-        if name in self._searches and self._searches[name].may_find_more:
+        if name not in self._section_of:
+            return False
+        if self._searches[name := self._section_of[name]].may_find_more:
             return True
         return any(lane[0] == name and namespace in {"", lane[1].rstrip("/")} for lane in self._queue.lanes)
 
@@ -186,15 +173,16 @@ class WorkTracker:
                 yield
 
     def _begin_check(self, reader: WorkReader) -> None:
-        if reader.finds_late_work != self._finds_late_work:  # what the last search found says nothing now
-            self._finds_late_work, self._has_seen_all = reader.finds_late_work, False
-            of_late = self._searches[LATE]
-            self._searches[LATE] = _Search(dict.fromkeys(of_late.entries), of_late.conditions)
-        self._now_ms = reader.now_ms
+        if reader.account.finds_late_work != self._finds_late_work:  # what the last search found says nothing now
+            self._finds_late_work, self._has_seen_all = reader.account.finds_late_work, False
+            of_late = self._searches[late.NAME]
+            self._searches[late.NAME] = _Search(dict.fromkeys(of_late.entries), of_late.conditions)
         for name, search in self._searches.items():
+            section = reader.sections[name]
+            self._section_of |= dict.fromkeys(section.problems, name)
             search.slices_left = SEARCH_SLICES_PER_CHECK
             if search.running is None:
-                search.running, search.has_news = self._search(name, reader), False
+                search.running, search.has_news = self._search(name, section), False
                 slices.advance(search.running, None)
         self._let_few_pass_backlogs()
         self._allowance = BACKLOG_PER_CHECK
@@ -227,18 +215,15 @@ class WorkTracker:
             if self._next_lane():
                 yield lambda db: self._examine_next(db, reader)
 
-    def _search(self, name: str, reader: WorkReader) -> Sliced[None]:
+    def _search(self, name: str, section: Section) -> Sliced[None]:
         """List the work that may have a condition, and queue whatever differs from the last search."""
         search = self._searches[name]
         yield
-        if name == OUTSTANDING:
-            yield from self._list_outstanding()
-        elif name == LATE and reader.finds_late_work:
-            yield from self._list_late()
-        elif name == UNHEALTHY:
-            yield from self._list_unhealthy()
-        elif name == PAUSE_OVERDUE:
-            yield from self._list_paused(reader)
+        for part in section.search():
+            for suspects in slices.batches((yield from part), slices.INDEX_SLICE_ROWS):
+                db = yield
+                for suspect in suspects:
+                    self._note(db, name, suspect)
         for batch in slices.batches(list(search.entries), slices.INDEX_SLICE_ROWS):
             for work in batch:
                 if work not in search.seen and work in search.entries:
@@ -253,54 +238,13 @@ class WorkTracker:
         if lane is None or lane[0] == name:
             self._queue.move(work, _RECHECK_LANE)
 
-    def _list_outstanding(self) -> Sliced[None]:
-        after = ("", "")
-        while True:
-            db = yield
-            rows = outstanding_rows.versions_after(db, after, slices.INDEX_SLICE_ROWS)
-            for namespace, work, version in rows:
-                self._note(OUTSTANDING, work_id(namespace, work), namespace, version)
-            if len(rows) < slices.INDEX_SLICE_ROWS:
-                return
-            after = rows[-1][:2]
-
-    def _list_late(self) -> Sliced[None]:
-        busy, freeze = BusyScan(SLICES_PER_PART), self._management.freeze_deadlines
-        while not busy.is_done:
-            suspects = yield from late_search.scan_possibly_late_work(None, self._now_ms, freeze, busy)
-            for batch in slices.batches(suspects, slices.INDEX_SLICE_ROWS):
-                for namespace, work in batch:
-                    self._note(LATE, work_id(namespace, work), namespace)
-                yield
-
-    def _list_unhealthy(self) -> Sliced[None]:
-        by_name, busy = schedule_lists.unhealthy_by_name(None), BusyScan(SLICES_PER_PART)
-        while not (by_name.is_done and busy.is_done):
-            unhealthy = yield from schedule_lists.scan_next_unhealthy(by_name, SLICES_PER_PART)
-            stalled = yield from stalls.scan_suspects(None, self._now_ms, busy)
-            suspects = yield from schedule_problems.merge_suspects(unhealthy, stalled)
-            yield from self._note_unhealthy(suspects)
-
-    def _note_unhealthy(self, suspects: Mapping[FullName, str]) -> Sliced[None]:
-        known = self._searches[UNHEALTHY].entries
-        for batch in slices.batches(suspects.items(), slices.INDEX_SLICE_ROWS):
-            db = yield
-            for (namespace, _), schedule_id in batch:
-                # Required work that fails is unhealthy too, and must not crowd out the other schedules.
-                if schedule_id not in known and outstanding_rows.stages_of_work(db, namespace, schedule_id):
-                    self._queue.add(schedule_id, (OUTSTANDING, namespace))
-                self._note(UNHEALTHY, schedule_id, namespace)
-
-    def _list_paused(self, reader: WorkReader) -> Sliced[None]:
-        pauses = yield from schedule_problems.scan_paused(None, reader.now_ms)
-        for batch in slices.batches(pauses, slices.INDEX_SLICE_ROWS):
-            for pause in batch:
-                if pause.schedule_id is not None and (pause.has_expect or pause.stops):
-                    self._note(PAUSE_OVERDUE, pause.schedule_id, pause.name.partition("/")[0], pause)
-            yield
-
-    def _note(self, name: str, work: str, namespace: str, entry: object = _LISTED) -> None:
-        search = self._searches[name]
+    def _note(self, db: sqlite3.Connection, name: str, suspect: Suspect) -> None:
+        search, namespace, entry = self._searches[name], suspect.namespace, suspect.evidence
+        work = work_id(namespace, suspect.work)
+        # Required work that fails is unhealthy too, and must not crowd out the other schedules.
+        is_newly_unhealthy = name == failing.SCHEDULE and work not in search.entries
+        if is_newly_unhealthy and outstanding_rows.stages_of_work(db, namespace, work):
+            self._queue.add(work, (outstanding.NAME, namespace))
         search.seen.add(work)
         if search.entries.get(work) == entry:
             return
@@ -309,12 +253,12 @@ class WorkTracker:
         lane = (name, f"{namespace}/" if "/" in work else namespace)
         if len(self._new_suspects[lane]) <= MAX_PASSING:
             self._new_suspects[lane].append(work)
-        if entry is _LISTED and any(
+        if entry is SUSPECTED and any(
             each.problem == name for each in self._held.get(work, search.conditions.get(work, ()))
         ):
             return  # an examination was ahead of the search
-        # `UNHEALTHY` accompanies the other conditions, so their lanes are more telling.
-        if name == UNHEALTHY or self._queue.lane_of(work) == _PASSING_LANE:
+        # Being unhealthy accompanies the other conditions, so their lanes are more telling.
+        if name == failing.SCHEDULE or self._queue.lane_of(work) == _PASSING_LANE:
             self._queue.add(work, lane)
         else:
             self._queue.move(work, lane)
@@ -326,8 +270,8 @@ class WorkTracker:
                 self._examine(db, reader, work, may_hold=lane != _PASSING_LANE)
 
     def _examine(self, db: sqlite3.Connection, reader: WorkReader, work: str, *, may_hold: bool) -> None:
-        pause = self._searches[PAUSE_OVERDUE].entries.get(work)
-        found = tuple(reader.conditions(db, work, pause if isinstance(pause, PausedForm) else None))
+        evidence = {name: search.entries.get(work) for name, search in self._searches.items()}
+        found = tuple(reader.conditions(db, work, evidence))
         lanes = _paging_lanes(found)
         is_held = may_hold and bool(lanes) and all(map(self._is_backlog, lanes))
         if is_held:
@@ -349,7 +293,7 @@ class WorkTracker:
         self._paging.pop(work, None)
         self._watched.pop(work, None)
         for each in found:  # so that its search notices if it ends before its release
-            self._searches[each.problem].entries.setdefault(work, None)
+            self._searches[self._section_of[each.problem]].entries.setdefault(work, None)
 
     def _record(self, work: str, found: Sequence[Condition]) -> None:
         before = [each for search in self._searches.values() for each in search.conditions.get(work, ())]
@@ -357,7 +301,7 @@ class WorkTracker:
         self._count(_paging_lanes(found), 1)
         is_suspected = False
         for name, search in self._searches.items():
-            self._store(search, work, tuple(each for each in found if each.problem == name))
+            self._store(search, work, tuple(each for each in found if self._section_of[each.problem] == name))
             is_suspected |= work in search.entries and work not in search.conditions
         self._paging.pop(work, None)
         self._watched.pop(work, None)
@@ -387,7 +331,7 @@ class WorkTracker:
 
 
 def _paging_lanes(found: Sequence[Condition]) -> set[Lane]:
-    """Return the lanes of one schedule's conditions that call for a page. `UNHEALTHY` counts only if it is alone."""
+    """Return the lanes of one schedule's conditions that call for a page. Being unhealthy counts only by itself."""
     paging = [each for each in found if each.finding.schedule_id is not None and not each.finding.may_heal]
-    leading = [each for each in paging if each.problem != UNHEALTHY] or paging
+    leading = [each for each in paging if each.problem != failing.SCHEDULE] or paging
     return {(each.problem, each.finding.namespace) for each in leading}

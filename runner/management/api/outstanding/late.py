@@ -6,32 +6,27 @@ required work, and no notification rule would report it.
 """
 
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.models.common import MAX_LISTED
 from fencepost.models.outstanding.late import LateGroupForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.checkpoint.apply.recovery.freeze import current_freeze
 from fencepost.runner.checkpoint.records import Run, RunState
-from fencepost.runner.checkpoint.tables import queries, slices
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import open_alerts
 from fencepost.runner.checkpoint.tables.dependants import required_chains
 from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX
-from fencepost.runner.checkpoint.tables.schedules.busy_schedules import BusyScan
-from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import DiagnoseTarget
-from fencepost.runner.management.api.outstanding import late_search
+from fencepost.runner.management.api.outstanding.late_search import LateWork, PossiblyLateWork
 from fencepost.runner.management.api.runs.run_routes import read_waiting_reason
-from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_text
 
-MAX_GROUPS: Final = 100
-GROUPS_PER_SLICE: Final = 5
-SLICES_PER_PART: Final = 2
 _WAITS_FOR: Final = {
     RunState.ACTIVE: "its attempt, which is still running",
     RunState.CANCELLING: "the confirmation that its work has stopped",
@@ -39,57 +34,24 @@ _WAITS_FOR: Final = {
 }
 
 
-def scan_late(management: Management, namespaces: Collection[str] | None, now_ms: int) -> Sliced[list[LateGroupForm]]:
-    """Describe the late schedules by name, and then the tasks; none while the clocks are in doubt.
-
-    The search stops once it has more than `MAX_GROUPS`, because every schedule can be late at once.
-    """
-    if management.owner.is_owner and management.owner.clock_state() != "ok":
-        return []
-    found: list[LateGroupForm] = []
-    busy, seen = BusyScan(SLICES_PER_PART), set[late_search.PossiblyLateWork]()
-    while not busy.is_done and len(found) <= MAX_GROUPS:
-        suspects = yield from late_search.scan_possibly_late_work(namespaces, now_ms, management.freeze_deadlines, busy)
-        for batch in slices.batches((each for each in suspects if each not in seen), GROUPS_PER_SLICE):
-            db = yield
-            fleet = management.owner.fleet(queries.drained_workers(db))
-            found += late_forms(db, batch, now_ms, fleet.diagnose)
-            seen.update(batch)
-            if len(found) > MAX_GROUPS:
-                break
-    return sorted(found, key=lambda each: (each.schedule_id is None, each.namespace, each.name))
-
-
-def with_late(form: StatusForm, groups: list[LateGroupForm]) -> StatusForm:
-    """Add the result of `scan_late` to a status."""
-    truncated = sorted([*form.truncated, "late"]) if len(groups) > MAX_GROUPS else form.truncated
-    return replace(form, late=groups[:MAX_GROUPS], truncated=truncated)
-
-
-def late_forms(
-    db: sqlite3.Connection,
-    suspects: Iterable[late_search.PossiblyLateWork],
-    now_ms: int,
-    diagnose: DiagnoseTarget,
-) -> Iterator[LateGroupForm]:
-    """Describe those suspects that have late work."""
-    for suspect in suspects:
-        if (found := late_search.find(db, suspect, now_ms)) is None:
-            continue
-        schedule = None if suspect.work.startswith(TASK_PREFIX) else queries.schedule(db, suspect.work)
-        form = LateGroupForm(
-            namespace=suspect.namespace,
-            name=suspect.work.removeprefix(TASK_PREFIX) if schedule is None else schedule.spec.name,
-            schedule_id=None if schedule is None else schedule.schedule_id,
-            count=found.number,
-            has_more=found.has_more,
-            since=format_timestamp(found.first[0].late_ms),
-            latest=format_timestamp(found.latest_ms),
-            waits_for=_describe_wait(db, found.first[0].run, diagnose),
-            is_by_default=found.is_by_default,
-            has_reminders=not found.is_by_default if schedule is None else schedule.spec.has_reminders,
-        )
-        yield _with_run(db, form, [each.run for each in found.first])
+def late_form(
+    db: sqlite3.Connection, work: PossiblyLateWork, found: LateWork, diagnose: DiagnoseTarget
+) -> LateGroupForm:
+    """Describe the late occurrences of a schedule or task."""
+    schedule = None if work.work.startswith(TASK_PREFIX) else queries.schedule(db, work.work)
+    form = LateGroupForm(
+        namespace=work.namespace,
+        name=work.work.removeprefix(TASK_PREFIX) if schedule is None else schedule.spec.name,
+        schedule_id=None if schedule is None else schedule.schedule_id,
+        count=found.number,
+        has_more=found.has_more,
+        since=format_timestamp(found.first[0].late_ms),
+        latest=format_timestamp(found.latest_ms),
+        waits_for=_describe_wait(db, found.first[0].run, diagnose),
+        is_by_default=found.is_by_default,
+        has_reminders=not found.is_by_default if schedule is None else schedule.spec.has_reminders,
+    )
+    return _with_run(db, form, [each.run for each in found.first])
 
 
 def _with_run(db: sqlite3.Connection, form: LateGroupForm, runs: list[Run | None]) -> LateGroupForm:
@@ -125,4 +87,4 @@ def with_required_work(db: sqlite3.Connection, form: StatusForm, namespaces: Col
     watched = open_alerts.watched_namespaces(db)
     required = [] if None in watched else required_chains.namespaces(db)
     unpaged = (each for each in required if each not in watched and (namespaces is None or each in namespaces))
-    return replace(form, unpaged_namespaces=list(islice(unpaged, MAX_GROUPS)))
+    return replace(form, unpaged_namespaces=list(islice(unpaged, MAX_LISTED)))

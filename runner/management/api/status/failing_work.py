@@ -1,33 +1,27 @@
 """Describes the tasks whose one-off jobs are failing, and the work that is being retried."""
 
 import sqlite3
-from collections.abc import Iterable
 from dataclasses import dataclass, field
-from itertools import islice
 from typing import Final
 
 from msgspec.structs import asdict, replace
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.common import MAX_LISTED
-from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import RetryingForm, UnsuccessfulJobsForm, plain_reason
 from fencepost.models.status.latest_run import LatestRunForm
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import FAILURES, UnsuccessfulJobs
-from fencepost.runner.checkpoint.tables.slices import Sliced, batches
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.status import retrying
-from fencepost.runner.checkpoint.tables.status.failures import Failures, scan_failures
+from fencepost.runner.checkpoint.tables.status.failures import FailingTask, Failures, scan_failures
 from fencepost.runner.ids import format_timestamp, job_id
-from fencepost.runner.management.api.access.permissions import may_access, visible_error_of
+from fencepost.runner.management.api.access.permissions import visible_error_of
 from fencepost.runner.management.forms.interruptions import latest_run_form
 
 REUSE_S_PER_ROW: Final = 0.000_3
 """About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
 MIN_REUSED_ROWS: Final = 2_000
-TASKS_PER_SLICE: Final = 5
-"""Each may count a thousand retries."""
 
 
 @dataclass(slots=True, eq=False)
@@ -43,49 +37,11 @@ class FailureCache:
             self._until_mono_s = mono_s + self.found.rows_read * REUSE_S_PER_ROW
 
 
-def scan_failing_work(form: StatusForm, failures: Failures, principal: Principal, now_ms: int) -> Sliced[StatusForm]:
-    """Add the first tasks, beginning with those that page, and the first schedules that are being retried."""
-    undecided = (key for key, jobs in failures.jobs.items() if not all(each.is_outstanding for each in jobs))
-    ranked = dict.fromkeys((*failures.paging, *undecided, *failures.retried, *failures.jobs))
-    tasks = [key for key in ranked if may_access(principal, key.partition("/")[0])]
-    for batch in batches(tasks[:MAX_LISTED], TASKS_PER_SLICE):
-        form = with_tasks((yield), form, batch, failures, principal, now_ms)
-    db = yield
-    schedules = list(islice(retrying.schedule_groups(db, principal.namespaces), MAX_LISTED + 1))
-    for batch in batches(schedules[:MAX_LISTED], TASKS_PER_SLICE):
-        db = yield
-        retried = (_retrying_form(db, principal, group, keeps_failing=False) for group in batch)
-        form = replace(form, retrying=[*form.retrying, *filter(None, retried)])
-    rest = tasks[MAX_LISTED:]
-    unlisted = [each for key in rest for each in failures.jobs.get(key, ())]
-    is_cut = {
-        "mass_failures": any(key in failures.tasks for key in rest),
-        "unsuccessful_jobs": bool(unlisted),
-        "retrying": len(schedules) > MAX_LISTED or any(key in failures.retried for key in rest),
-    }
-    return replace(
-        form,
-        unlisted_jobs=sum(each.number for each in unlisted if not each.is_outstanding),
-        truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
-    )
-
-
-def with_tasks(
-    db: sqlite3.Connection, form: StatusForm, keys: Iterable[str], failures: Failures, principal: Principal, now_ms: int
-) -> StatusForm:
-    """Add what a search found about some tasks."""
-    jobs, retried = list(form.unsuccessful_jobs), list(form.retrying)
-    for key in keys:
-        jobs += (_jobs_form(db, each, failures, now_ms) for each in failures.jobs.get(key, ()))
-        if key in failures.retried:
-            group = retrying.group_of_task(key)
-            retried += filter(None, [_retrying_form(db, principal, group, keeps_failing=failures.retried[key])])
-    return replace(form, unsuccessful_jobs=jobs, retrying=retried)
-
-
-def _jobs_form(db: sqlite3.Connection, jobs: UnsuccessfulJobs, failures: Failures, now_ms: int) -> UnsuccessfulJobsForm:
+def jobs_form(
+    db: sqlite3.Connection, jobs: UnsuccessfulJobs, mass_failure: FailingTask | None, now_ms: int
+) -> UnsuccessfulJobsForm:
     run = queries.run(db, jobs.run_id)  # it may have been pruned since the search
-    mass = failures.tasks.get(jobs.key) if jobs.outcome in FAILURES else None
+    mass = mass_failure if jobs.outcome in FAILURES else None
     namespace, _, task = jobs.key.partition("/")
     success_ms = retrying.last_success_ms(db, jobs.key, now_ms)
     latest = latest_run_form(db, run, now_ms) if run else LatestRunForm(run_id=jobs.run_id, state="Failed")
@@ -105,7 +61,7 @@ def _jobs_form(db: sqlite3.Connection, jobs: UnsuccessfulJobs, failures: Failure
     )
 
 
-def _retrying_form(
+def retrying_form(
     db: sqlite3.Connection, principal: Principal, group: str, *, keeps_failing: bool
 ) -> RetryingForm | None:
     if (latest := retrying.latest_error(db, group)) is None:

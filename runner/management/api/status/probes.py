@@ -19,8 +19,6 @@ from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
-from fencepost.runner.management.api.status import schedule_problems
-from fencepost.runner.management.api.status.failing_work import scan_failing_work
 from fencepost.runner.management.api.status.measurements import leftover_work_forms, task_helper_forms
 from fencepost.runner.management.api.status.metrics import (
     CONTENT_TYPE,
@@ -29,7 +27,7 @@ from fencepost.runner.management.api.status.metrics import (
     load_series,
     schedule_series,
 )
-from fencepost.runner.management.api.status.outstanding_work import scan_outstanding
+from fencepost.runner.management.api.status.outstanding_work import scan_advice
 from fencepost.runner.management.api.status.pool_load import scan_pool_load
 from fencepost.runner.management.api.status.run_totals import uncapped_counts
 from fencepost.runner.management.api.status.voter_status import (
@@ -37,9 +35,9 @@ from fencepost.runner.management.api.status.voter_status import (
     clock_offsets_s,
     status_form,
     with_measurements,
-    with_schedules,
     with_unresolved,
 )
+from fencepost.runner.management.api.status.work_account import WorkAccount
 from fencepost.runner.owner.problems import parse_ms
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
@@ -62,7 +60,7 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
     limit = decode_query(request, MetricsQuery).schedules
     tables = management.reader(request.principal)
-    form = await tables.scan(scan_status(management, request.principal))
+    form = await tables.scan(scan_problems(management, request.principal))
     drained = await tables.read(queries.drained_workers)
     if (namespaces := request.principal.namespaces) is not None:  # a gauge cannot be marked as a lower bound
         form = replace(form, runs=await uncapped_counts(tables, form.runs, namespaces))
@@ -76,16 +74,16 @@ async def get_metrics(management: Management, request: Request) -> Reply:
 
 
 def scan_status(management: Management, principal: Principal) -> Sliced[StatusForm]:
-    """Read a status, in the order in which a run passes through its lists, so that none that moves on is missed."""
+    form = yield from scan_problems(management, principal)
+    form = yield from scan_advice(form, principal, management.owner.is_still_running)
+    return (yield from scan_errors(form, principal))
+
+
+def scan_problems(management: Management, principal: Principal) -> Sliced[StatusForm]:
+    """Read a status without advice and errors, which no condition depends on."""
     form = yield from scan_overview(management, principal)
-    namespaces, now_ms = principal.namespaces, parse_ms(form.checked_at or form.now)
-    form = yield from scan_failing_work(form, management.failures.found, principal, now_ms)
-    form = late_work.with_late(form, (yield from late_work.scan_late(management, namespaces, now_ms)))
-    paused = yield from schedule_problems.scan_paused(namespaces, now_ms, MAX_LISTED + 1)
-    suspects = yield from schedule_problems.scan_suspects(namespaces, now_ms, MAX_LISTED + 1)
-    form = with_schedules(form, (yield from schedule_problems.scan_troubled(suspects, now_ms, MAX_LISTED + 1)), paused)
-    form = yield from scan_outstanding(form, principal, now_ms, management.owner.is_still_running)
-    form = yield from scan_errors(form, principal)
+    account = WorkAccount(management, principal, parse_ms(form.checked_at or form.now), form.clock in {None, "ok"})
+    form = yield from account.scan_first(form)
     yield
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 

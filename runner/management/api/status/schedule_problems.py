@@ -4,7 +4,7 @@
 
 import sqlite3
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,7 +17,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
-from fencepost.runner.checkpoint.tables import queries, slices
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.dependants import required_chains
 from fencepost.runner.checkpoint.tables.recovery.time_jumps import BEFORE_NOW
 from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists, stalls
@@ -29,7 +29,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependants.dependency_chains import DependencyChains
 from fencepost.runner.management.forms.interruptions import latest_run_form
 from fencepost.runner.planning.calendars import whole_timing
-from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents
+from fencepost.runner.schedule_spec import After, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, user_of
 
@@ -71,31 +71,6 @@ _FIRST_MISS: Final = (
     "SELECT IFNULL((SELECT at_ms FROM events WHERE revision = line_revision AND ordinal = line_ordinal), first_ms)"
     f" FROM skips WHERE schedule_id = ? AND first_ms > ? AND reason = '{MISSED_WINDOW}' ORDER BY first_ms LIMIT 1"
 )
-
-
-def scan_suspects(namespaces: Collection[str] | None, now_ms: int, limit: int = sys.maxsize) -> Sliced[list[str]]:
-    """Return the IDs, ordered by name, of schedules that may be unhealthy. They include the first `limit` that are."""
-    unhealthy = yield from schedule_lists.scan_unhealthy(namespaces, limit)
-    stalled = yield from stalls.scan_suspects(namespaces, now_ms)
-    return list((yield from merge_suspects(unhealthy, stalled)).values())
-
-
-def merge_suspects(
-    unhealthy: Iterable[tuple[str, str, str]], stalled: Mapping[FullName, str]
-) -> Sliced[dict[FullName, str]]:
-    """Return the IDs of the results of `schedule_lists.scan_unhealthy` and `stalls.scan_suspects`, by name."""
-    return slices.merge([unhealthy, ((*name, each) for name, each in stalled.items())])
-
-
-def scan_troubled(suspects: Iterable[str], now_ms: int, limit: int) -> Sliced[list[TroubledForm]]:
-    """Describe the first unhealthy schedules among the suspects."""
-    found: list[TroubledForm] = []
-    for schedule_id in suspects:
-        db = yield  # for each, because it may pass over a long backfill
-        found += troubled_forms(db, [schedule_id], now_ms)
-        if len(found) == limit:
-            break
-    return found
 
 
 def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: int) -> Iterator[TroubledForm]:

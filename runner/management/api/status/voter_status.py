@@ -22,13 +22,12 @@ from fencepost.models.status.cluster import (
     RollbackForm,
     StatusForm,
     StrandedForm,
-    TroubledForm,
     UncalledForm,
     VoterForm,
     WorkerForm,
     WorkersForm,
 )
-from fencepost.models.status.conditions import FailingWorkerForm, PausedForm, UnappliedForm, UntrackedPodForm
+from fencepost.models.status.conditions import FailingWorkerForm, UnappliedForm, UntrackedPodForm
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.recovery import backups
@@ -293,7 +292,7 @@ def status_form(
     unresolved: UnresolvedSearch,
     limit: int = MAX_LISTED,
 ) -> StatusForm:
-    """Return this voter's status, before `with_schedules` and `with_measurements`. Owner-only fields may be null."""
+    """Return this voter's status, before `with_measurements`. Owner-only fields may be null."""
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
     untold = {f"{each.namespace}/{each.name}": each for each in undelivered_notifications(db, principal)}
@@ -374,13 +373,6 @@ def with_measurements(
         notifies_conditions=open_alerts.has_global_subscriber(db) if principal.namespaces is None else None,
         checked_at=format_timestamp(now_ms),
     )
-
-
-def with_schedules(form: StatusForm, unhealthy: Iterable[TroubledForm], pauses: Iterable[PausedForm]) -> StatusForm:
-    """Add the first unhealthy and long-paused schedules."""
-    cap = _ListCap(MAX_LISTED, {*form.truncated})
-    troubled, paused = cap.first("troubled", unhealthy), cap.first("paused", pauses)
-    return replace(form, troubled=troubled, paused=paused, truncated=sorted(cap.truncated))
 
 
 def unapplied_forms(

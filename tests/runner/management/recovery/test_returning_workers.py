@@ -9,21 +9,19 @@ from fencepost.runner.admission.listing import read_listing
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Overdue
-from fencepost.runner.checkpoint.tables import queries, slices
-from fencepost.runner.management.api.status.schedule_problems import scan_suspects, troubled_forms
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Retry
 from fencepost.worker.protocol import ConfirmStopped, Held
 from tests.runner.management.test_pages import scenario, start
 from tests.support.checkpoint import owned_checkpoint, spec
+from tests.support.failing_work import find_troubled
 from tests.support.monitored import alerts, rule, serve, status
 from tests.support.runner import cancel
 
 
 def findings(driver):
     """Return the state of each unhealthy schedule's run, and whether it refers to `recover`."""
-    troubled = list(
-        troubled_forms(driver.db, slices.complete(driver.db, scan_suspects(None, driver.now_ms)), driver.now_ms)
-    )
+    troubled = find_troubled(driver.db, driver.now_ms)
     form = SimpleNamespace(errors={}, unresolved_hosts=(), failing_workers=(), workers=())
     return [(each.state, of_schedule(each, form).awaits_decision) for each in troubled]
 

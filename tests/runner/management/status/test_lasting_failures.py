@@ -3,9 +3,9 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.tables import queries, slices
-from fencepost.runner.management.api.status.schedule_problems import scan_suspects, troubled_forms
+from fencepost.runner.checkpoint.tables import queries
 from tests.runner.management.rerun.test_queued_reruns import fail
+from tests.support.failing_work import find_troubled
 from tests.support.live_management import NAME
 from tests.support.occurrences import HOUR_MS, HOURLY, ScheduleDriver, at
 
@@ -31,7 +31,7 @@ def schedule(site):
 
 def problems(site):
     """Return the problem and run that `status` shows."""
-    found = troubled_forms(site.db, slices.complete(site.db, scan_suspects(None, site.clock.now_ms)), site.clock.now_ms)
+    found = find_troubled(site.db, site.clock.now_ms)
     return [(each.problem, each.run_id) for each in found]
 
 

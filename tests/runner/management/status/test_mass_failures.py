@@ -15,7 +15,6 @@ from fencepost.runner.management.advice.outstanding import outstanding_items as 
 from fencepost.runner.management.api.alerts import condition_monitor, work_tracker
 from fencepost.runner.management.api.alerts.work_conditions import WorkReader
 from fencepost.runner.owner.health_watch import HealthWatch
-from fencepost.runner.owner.rule_alerts import PageDraft
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.runner.management.alerts.test_condition_monitor import reporting
@@ -127,10 +126,10 @@ async def page_for_all(worker):
 def test_a_mass_failure_is_paged_in_full_and_then_costs_little_until_it_is_resolved():
     async def check():
         async with paged_cluster(await large_site(failed=CUSTOMERS)) as (one, worker):
-            with spying(advice, "_advise") as advised, spying(PageDraft, "finish") as worded:
+            with spying(advice, "_advise") as advised:
                 pages = await page_for_all(worker)
-            assert all("fencepost resolve" in str(each) for each in pages)
-            assert advised.call_count == worded.call_count
+            assert all("fencepost recover" in str(each) for each in pages)
+            assert advised.call_count == 0
             with (
                 spying(advice, "_advise") as advised,
                 spying(WorkReader, "conditions") as examined,
@@ -273,7 +272,7 @@ def test_a_later_failure_does_not_wait_for_the_backlog_of_its_namespace():
 def slow_search(monkeypatch):
     """A slice has 5 schedules, and a part 2 slices. A check reads about two parts."""
     monkeypatch.setattr(busy_schedules, "SLICE_ROWS", 5)
-    monkeypatch.setattr(work_tracker, "SLICES_PER_PART", 2)
+    monkeypatch.setattr(condition_monitor, "SLICES_PER_PART", 2)
     monkeypatch.setattr(work_tracker, "SEARCH_SLICES_PER_CHECK", 10)
 
 

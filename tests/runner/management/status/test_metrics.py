@@ -11,8 +11,8 @@ from fencepost.cluster.ports import PeerClock
 from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.status import schedule_health
-from fencepost.runner.management.api.status.schedule_problems import scan_suspects, troubled_forms
 from fencepost.runner.workers.registry import WorkerContact
+from tests.support.failing_work import find_troubled
 from tests.support.inserted_rows import insert_run, insert_schedule, spec
 from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, TENANT, Voter, bearers_with_workers, cluster, decoded
@@ -167,9 +167,7 @@ async def test_a_failure_that_a_new_rule_has_yet_to_report_is_shown_as_failed():
     voter.db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE name = 'failing'")
     (series,) = [name for name in await scrape_metrics(voter) if name.startswith("fencepost_schedule_troubled")]
     assert ("failed" in series, "untold" in series) == (True, False)
-    assert [
-        each.by for each in troubled_forms(voter.db, slices.complete(voter.db, scan_suspects(None, NOW_MS)), NOW_MS)
-    ] == ["failed"]
+    assert [each.by for each in find_troubled(voter.db, NOW_MS)] == ["failed"]
 
 
 async def test_a_tenant_sees_only_its_own_schedules() -> None:

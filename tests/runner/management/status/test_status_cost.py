@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.management.api.outstanding.late import MAX_GROUPS
+from fencepost.models.common import MAX_LISTED
 from tests.support.console import console
 from tests.support.large_site import DUE_MINUTE, large_site
 from tests.support.required import DAY_MS
@@ -46,7 +46,7 @@ async def test_healthy_schedules_cost_nothing():
 async def steps_of_status_in_a_burst(busy):
     """Return the SQLite steps of a status while that many runs are Pending: first in time, and then late."""
     site, steps = await large_site(late=busy), []
-    for waited_ms, listed in ((DAY_MS - 1, 0), (DAY_MS, MAX_GROUPS)):
+    for waited_ms, listed in ((DAY_MS - 1, 0), (DAY_MS, MAX_LISTED)):
         site.clock.now_ms = site.at_ms(DUE_MINUTE) + waited_ms
         with metering(site) as meter:
             status = await site.get("/v1/status")
