@@ -55,12 +55,10 @@ class HealthWatch:
     """Turns one owner's successive checks into the operations that open and end alerts.
 
     Attributes:
-        daily_pages_ms: by rule, as in `RuleAlerts`. It outlives this owner.
         next_due_s: the time from the last check until a problem pages or is over, if nothing changes.
     """
 
     console_url: str | None = None
-    daily_pages_ms: dict[str, dict[ConditionKey, int]] = field(default_factory=dict)
     next_due_s: float = 0.0
     _problems: dict[str, Problem] = field(default_factory=dict)
     _events: dict[tuple[str, str], _EventTimer] = field(default_factory=dict)
@@ -140,14 +138,12 @@ class HealthWatch:
             cluster_version=status.cluster_version,
         )
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
-        for rule in self.daily_pages_ms.keys() - self._paged_s.keys():
-            del self.daily_pages_ms[rule]
         for rule, paged_s in self._paged_s.items():
             # An alert that opened after the backup may still hold its key, and a restored cluster has no record of it.
             needs_new_keys = status.generation > 1 and rule in recorded.pagerduty
             suffix = f"#g{status.generation}" if needs_new_keys else ""
             open_alerts = recorded.conditions.get(rule, {})
-            namespace, daily_pages_ms = recorded.subscribers.get(rule), self.daily_pages_ms.setdefault(rule, {})
+            namespace, daily_pages_ms = recorded.subscribers.get(rule), dict(recorded.daily_pages_ms.get(rule, {}))
             alerts = RuleAlerts(check, rule, namespace, open_alerts, paged_s, suffix, daily_pages_ms)
             changed = 0
             for change in alerts.changes():

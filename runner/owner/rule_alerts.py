@@ -19,6 +19,7 @@ from fencepost.conditions.definition import SOON_S, condition_of, public_key
 from fencepost.conditions.pages import PageContents, unlisted_text
 from fencepost.models.outstanding.outstanding_work import Stage
 from fencepost.models.status.conditions import ConditionKey
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables.alerts.open_alerts import LOG, OpenAlert
 from fencepost.runner.ids import format_timestamp
@@ -123,7 +124,7 @@ class RuleAlerts:
         paged_s: by kind of problem, `watched_s` of the rule's last page. It is updated.
         suffix: follows the subject in the key of each new alert.
         daily_pages_ms: the time of the last page about each condition that pages daily, even if its alert has ended
-            since. It is updated.
+            since. The pages of open alerts are added.
         next_page_s: set by `changes` to the time until the next problem needs a page, if nothing changes.
     """
 
@@ -165,7 +166,7 @@ class RuleAlerts:
 
     def _forget_old_pages(self) -> Iterator[Change]:
         for key, sent_ms in list(self.daily_pages_ms.items()):
-            if not is_within_day(sent_ms, self.check.now_ms):
+            if abs(self.check.now_ms - sent_ms) >= REMIND_AFTER_MS:  # a clock rewind can leave it in the future
                 del self.daily_pages_ms[key]
             yield []
 
@@ -247,7 +248,15 @@ class RuleAlerts:
                 members.append(self._member(name))
                 yield []
             page = yield from self._page(self._take_key(key), names)
-            yield self._with_members(page, members)
+            yield [*self._with_members(page, members), *self._recording_daily_pages(page.op, names)]
+
+    def _recording_daily_pages(self, page: ConditionChanged, names: Iterable[str]) -> Change:
+        """Return the operations that store a page's time, because its alert may end long before the day does."""
+        if self.rule == LOG or self.check.cluster_version < Feature.DAILY_PAGES.since:
+            return []
+        problems = (self.check.problems[name] for name in names)
+        batches = batched((str(each.key) for each in problems if each.pages_daily), MEMBERS_PER_OP, strict=False)
+        return [replace(page, update=AlertUpdate(), paged_daily=batch) for batch in batches]
 
     def _take_key(self, key: ConditionKey) -> ConditionKey:
         """Return the key for a new alert, which no open one has."""
@@ -354,11 +363,6 @@ class RuleAlerts:
         """Return operations that store members of an alert, and notify nobody."""
         batches = batched(members, MEMBERS_PER_OP, strict=False)
         return [replace(op, update=AlertUpdate(batch)) for batch in batches]
-
-
-def is_within_day(sent_ms: int, now_ms: int) -> bool:
-    """After a clock rewind, a page can be dated far in the future."""
-    return abs(now_ms - sent_ms) < REMIND_AFTER_MS
 
 
 def _kind_of_alert(key: ConditionKey, alert: OpenAlert) -> str:

@@ -253,5 +253,7 @@ class Feature(Enum):
     """A change of times keeps the former ones until its cutover, and is refused if another edit has outdated that."""
     GROUPS = 13
     """Work can name a group, a pool can have a rate and limits per group, and the permits under a rate are stored."""
+    DAILY_PAGES = 13
+    """The time of a page that may be sent only once a day is stored, so that it outlasts its alert and the owner."""
     STORED_RESULTS = 13
     """A one-off job stores its task's return value, within the quota that applied to its submission."""

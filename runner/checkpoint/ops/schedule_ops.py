@@ -574,6 +574,7 @@ class ConditionChanged(Struct, frozen=True, tag="condition"):
         text: the cause and the next step, worded by the owner.
         is_immediate: cluster time may stand still, so the rule's notifications must not wait for it; for the log, no
             rule's.
+        paged_daily: the keys of the problems that the rule has just been paged about, and may be only once a day.
     """
 
     rule_id: str
@@ -586,6 +587,7 @@ class ConditionChanged(Struct, frozen=True, tag="condition"):
     text: str = ""
     is_immediate: bool = False
     update: AlertUpdate | UnsetType = UNSET
+    paged_daily: tuple[str, ...] | UnsetType = UNSET
 
 
 ScheduleChange = Apply | SetEnabled | Delete | DeleteEndpoint | EnableEndpoint | Trigger | Backfill

@@ -8,7 +8,14 @@ from msgspec import UNSET, Struct
 from fencepost.runner.checkpoint.ops import LOWEST_RUNNING_VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ForgetPermits, RouteRun, SetDeadlines
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, NamedOccurrence, RequireByTask, Review, SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    ConditionChanged,
+    Materialise,
+    NamedOccurrence,
+    RequireByTask,
+    Review,
+    SetEnabled,
+)
 from fencepost.runner.checkpoint.ops.task_setting_ops import StoreTaskSettings
 from fencepost.runner.schedule_spec import CatchUp, Missed, PoolSpec, Retry, ScheduleSpec
 from fencepost.worker.protocol import Finish
@@ -19,6 +26,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (TaskTarget, "store_result"): Feature.STORED_RESULTS,
     (Finish, "returned"): Feature.STORED_RESULTS,
     (SetEnabled, "is_withdrawal"): Feature.OPEN_PAUSES,
+    (ConditionChanged, "paged_daily"): Feature.DAILY_PAGES,
     RequireByTask: Feature.REQUIRED_BY_TASK,
     (ScheduleSpec, "required_by_task"): Feature.REQUIRED_BY_TASK,
     RouteRun: Feature.TASK_POOLS,

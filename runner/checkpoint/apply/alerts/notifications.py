@@ -48,6 +48,7 @@ from fencepost.runner.checkpoint.tables.alerts.open_alerts import (
     MEMBER_COLUMNS,
     event_subject,
     paged_names,
+    record_daily_pages,
     stored_key,
 )
 from fencepost.runner.checkpoint.tables.status import open_failures
@@ -344,6 +345,8 @@ def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
             commit.emit(event)
         elif rule is not None:
             notify_rule(commit, rule, event)
+    if op.paged_daily:
+        record_daily_pages(commit.tables, op.rule_id, op.paged_daily, commit.now_ms)
     if op.is_immediate:
         end_waits(commit, op.rule_id)
     return OpResult("done", detail={} if is_change else {"unchanged": True})

@@ -8,6 +8,9 @@ the columns `kind` and `of`:
 
 - For a condition, they are `condition:RULE_ID` and `NAME/NAMESPACE/SUBJECT`, so each rule has an alert of its own.
 - For a problem that has its own event type, they are that type and the event's subject.
+
+Some problems page at most once a day, even if their alert has ended. `alert_members` has a row for each such page, with
+the kind `daily_page`. Its `of` is the page's time, so that the oldest come first.
 """
 
 import sqlite3
@@ -22,7 +25,7 @@ from fencepost.runner.checkpoint.tables.alerts import event_queue
 from fencepost.runner.checkpoint.tables.alerts.notifications import is_alert, pagerduty_rule_ids
 from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, TARGET_ENDPOINT
-from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced, batches
 from fencepost.runner.schedule_spec import CONDITION
 
 LOG: Final = ""
@@ -32,6 +35,8 @@ Members = dict[tuple[str, str], list[AlertMember]]
 """The members of each open alert, by its `stored_key`."""
 
 _CONDITION_PREFIX: Final = f"{CONDITION}:"
+_DAILY_PAGE: Final = "daily_page"
+_DAY_MS: Final = 86_400_000
 _NEVER_MS: Final = -1
 _MEMBERS_AFTER: Final = (
     f"SELECT {MEMBER_COLUMNS} FROM alert_members WHERE (kind, of, problem) > (?, ?, ?)"  # noqa: S608 -- constants only
@@ -84,6 +89,7 @@ class OpenAlerts(NamedTuple):
         subscribers: the namespace that each enabled rule watches; None for all.
         disabled: rules whose alerts stay open until they are enabled again.
         pagerduty: rules whose receiver ignores a page while its key is open.
+        daily_pages_ms: by rule ID and then by problem, the time of the last page that may be sent only once a day.
     """
 
     events: Collection[tuple[str, str]]
@@ -91,6 +97,7 @@ class OpenAlerts(NamedTuple):
     subscribers: Mapping[str, str | None]
     disabled: Collection[str]
     pagerduty: Collection[str]
+    daily_pages_ms: Mapping[str, Mapping[ConditionKey, int]] = frozendict()
 
 
 def stored_key(rule: str, key: ConditionKey) -> tuple[str, str]:
@@ -141,7 +148,22 @@ def scan_open_alerts(members: Members) -> Sliced[OpenAlerts]:
     rules = db.execute(_SUBSCRIBERS).fetchall()
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
     disabled = {rule for rule, _, enabled in rules if not enabled}
-    return OpenAlerts(events, conditions, subscribers, disabled, pagerduty_rule_ids(db))
+    pagerduty, daily_pages_ms = pagerduty_rule_ids(db), dict[str, dict[ConditionKey, int]]()
+    for pages in batches(page for (kind, _), rows in members.items() if kind == _DAILY_PAGE for page in rows):
+        for page in pages:  # oldest first
+            rule, _, key = page.problem.partition("/")
+            daily_pages_ms.setdefault(rule, {})[_parse_condition_key(key)] = page.seen_ms
+        yield
+    return OpenAlerts(events, conditions, subscribers, disabled, pagerduty, daily_pages_ms)
+
+
+def record_daily_pages(db: sqlite3.Connection, rule: str, keys: Collection[str], now_ms: int) -> None:
+    """Store a rule's pages about these problems, and delete twice as many that are over a day old."""
+    expired = "SELECT of, problem FROM alert_members WHERE kind = :kind AND of <= :of ORDER BY of, problem LIMIT :limit"
+    values = {"kind": _DAILY_PAGE, "of": f"{now_ms - _DAY_MS:016}", "limit": 2 * len(keys)}
+    db.execute(f"DELETE FROM alert_members WHERE kind = :kind AND (of, problem) IN ({expired})", values)  # noqa: S608 -- constants only
+    insert = f"INSERT OR REPLACE INTO alert_members ({MEMBER_COLUMNS}) VALUES (?, ?, ?, ?, 0, '', NULL)"  # noqa: S608 -- constants only
+    db.executemany(insert, [(_DAILY_PAGE, f"{now_ms:016}", f"{rule}/{key}", now_ms) for key in keys])
 
 
 def has_subscriber(db: sqlite3.Connection) -> bool:

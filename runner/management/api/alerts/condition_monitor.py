@@ -30,7 +30,6 @@ from fencepost.runner.checkpoint.tables.alerts.open_alerts import (
     scan_open_alerts,
 )
 from fencepost.runner.checkpoint.tables.jobs import job_deadlines
-from fencepost.runner.management.api.alerts.daily_pages import DailyPages
 from fencepost.runner.management.api.alerts.work_conditions import WorkReader
 from fencepost.runner.management.api.alerts.work_tracker import WorkTracker
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
@@ -66,7 +65,7 @@ async def monitor_conditions(management: Management) -> NoReturn:
     """Check every `CHECK_EVERY_S` while this voter is the owner. Cluster time may stand still, so it is not used."""
     monitor: ConditionMonitor | None = None
     untracked_after: tuple[str, str] | None = None
-    daily_pages, took_s = DailyPages(), 0.0
+    took_s = 0.0
     while True:
         await asyncio.sleep(max(CHECK_EVERY_S - took_s, MIN_REST_S))
         began_s = management.clock.mono_s()
@@ -74,11 +73,9 @@ async def monitor_conditions(management: Management) -> NoReturn:
             await monitor.close()
             monitor = None
         if monitor is None and (epoch := management.owner.epoch) is not None:
-            monitor, untracked_after = ConditionMonitor(management, epoch, daily_pages), ("", "")
-        with suppress(NotApplied, OutcomeUnknown):  # the next check compares with what was recorded
-            if monitor is None:
-                await management.reader(_READER).scan(daily_pages.follow(management.clock.wall_ms()))
-            else:
+            monitor, untracked_after = ConditionMonitor(management, epoch), ("", "")
+        if monitor is not None:
+            with suppress(NotApplied, OutcomeUnknown):  # the next check compares with what was recorded
                 await monitor.check()
                 if untracked_after is not None:
                     untracked_after = await _track_stored_jobs(management, untracked_after)
@@ -99,12 +96,12 @@ class _Inputs(NamedTuple):
 class ConditionMonitor:
     """The checks of one owner."""
 
-    def __init__(self, management: Management, epoch: int, daily_pages: DailyPages | None = None) -> None:
+    def __init__(self, management: Management, epoch: int) -> None:
         self.epoch = epoch
         self._management = management
         self._reader = management.reader(_READER)
         self._tracker = WorkTracker(epoch)
-        self._watch = HealthWatch(management.console_url, (daily_pages or DailyPages()).sent_ms)
+        self._watch = HealthWatch(management.console_url)
         self._compared_s: float | None = None
         # Those of the last comparison if it left nothing to do, and the checks that may therefore omit theirs.
         self._settled_inputs: _Inputs | None = None
@@ -245,7 +242,7 @@ def _commands(ops: Iterable[HealthOp]) -> Iterator[list[HealthOp]]:
     for op in ops:
         command.append(op)
         if isinstance(op, ConditionChanged) and op.update:
-            members += len(op.update.members)
+            members += len(op.update.members) + len(op.paged_daily or ())
         if len(command) == OPS_PER_COMMAND or members >= MEMBERS_PER_COMMAND:
             yield command
             command, members = [], 0

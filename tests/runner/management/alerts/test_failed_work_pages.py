@@ -1,15 +1,12 @@
 """Everything that paged about work in 0.12.0 still pages, and its open alert survives an upgrade."""
 
-from copy import deepcopy
 from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
 
 from fencepost.runner.checkpoint.ops.schedule_ops import ConditionChanged, Overdue
-from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.management.api.alerts.condition_monitor import ConditionMonitor
-from fencepost.runner.management.api.alerts.daily_pages import DailyPages
 from fencepost.worker.protocol import Accept
 from tests.support.idempotent import Payouts, payout
 from tests.support.required import DAY_MS, MINUTE_MS
@@ -26,7 +23,7 @@ class PagedSite(Payouts):
         await self.post("/v1/apply", {"notify": [rule | ({"run_in": "demo"} if scope == "*" else {})]})
         return self
 
-    async def pages(self, cluster_version, checks=8, daily_pages=None):
+    async def pages(self, cluster_version, checks=8):
         """Let a new owner check, and return the key and the severity or ending of what it sends about work."""
         management, sent = self.voter.management, []
         status, submit_all = management.node.status(), management.owner.submit_all
@@ -35,7 +32,7 @@ class PagedSite(Payouts):
             sent.extend(each for each in ops if isinstance(each, ConditionChanged) and each.rule_id)
             return await submit_all(ops)
 
-        monitor = ConditionMonitor(management, self.live.epoch, daily_pages)
+        monitor = ConditionMonitor(management, self.live.epoch)
         with (
             patch.object(management.node, "status", lambda: replace(status, cluster_version=cluster_version)),
             patch.object(management.owner, "submit_all", recording),
@@ -173,20 +170,20 @@ async def test_an_alert_from_before_the_upgrade_ends_under_its_key():
 
 
 @pytest.mark.parametrize("first", [{}, {"required": True}], ids=["by default", "declared"])
-async def test_a_failover_neither_advances_nor_adds_the_daily_wait(first):
-    site, follower = await PagedSite().subscribe(), DailyPages()
+async def test_a_restarted_owner_neither_advances_nor_adds_the_daily_wait(first):
+    site = await PagedSite().subscribe()
     (await site.job(**first)).fails()
     page = await site.pages(13)
-    slices.complete(site.db, follower.follow(site.clock.now_ms))
     await site.post("/v1/resolve", {"run_id": site.run_id, "outcome": "done"})
-    assert await site.pages(13, daily_pages=deepcopy(follower)) == [("outstanding/demo/pay", "resolved")]
+    assert await site.pages(13) == [("outstanding/demo/pay", "resolved")]
     assert ("until 2026-01-02T" in site.texts[0]) == (not first)
-    slices.complete(site.db, follower.follow(site.clock.now_ms))
     (await site.job(1)).fails()
-    assert await site.pages(13, daily_pages=follower) == (page if first else [])
+    assert await site.pages(13) == (page if first else [])
     site.clock.now_ms += DAY_MS
     await site.post("/v1/jobs", {"namespace": "demo", "id": "other", "call": {"task": "mail"}, "required": False})
-    assert await site.pages(13, daily_pages=follower) == ([] if first else page)
+    assert await site.pages(13) == ([] if first else page)
+    stored = site.db.execute("SELECT seen_ms FROM alert_members WHERE kind = 'daily_page'").fetchall()
+    assert stored == ([] if first else [(site.clock.now_ms,)]), "the page of the day before is deleted"
 
 
 async def test_two_problems_of_one_task_that_begin_together_have_an_alert_each():
