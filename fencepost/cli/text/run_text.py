@@ -24,6 +24,8 @@ from fencepost.models.once import PERIOD_HELD
 from fencepost.models.runs import AttemptForm, EventForm, RangeForm, ShowForm
 
 RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
+_INTERNAL_FACTS: Final = frozenset({"acquired", "permitted", "claimed", "resumed"})
+"""Their text has an epoch, a token or an incarnation, which only `--json` shows."""
 
 
 def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
@@ -109,5 +111,8 @@ def events(rows: Sequence[EventForm]) -> Page:
 
 
 def _explain_event(event: EventForm) -> str:
-    parts = [event.period and f"for {event.period}", event.why, *map(str, value_changes(event)), event.evidence]
+    fact, why = event.fact, event.why
+    if fact is not None and fact.code in _INTERNAL_FACTS:
+        why = fact.worker
+    parts = [event.period and f"for {event.period}", why, *map(str, value_changes(event)), event.evidence]
     return "; ".join(part for part in parts if part)
