@@ -20,9 +20,10 @@ from fencepost.console.dialogs.run_again import dialog_fields, run_button
 from fencepost.console.panels.causes import run_time
 from fencepost.console.panels.jobs import job_arguments, job_note, job_result, job_url, split_job_name, work_name
 from fencepost.console.panels.output import plain
-from fencepost.console.panels.run_rows import describe_contradiction, describe_skip
+from fencepost.console.panels.run_rows import describe_contradiction
 from fencepost.console.panels.tasks import task_bars, task_url
 from fencepost.console.times import duration
+from fencepost.models.skip_reasons import describe_skip
 from fencepost.runner.ids import is_job
 
 STATIC: Final = files("fencepost.console") / "static"

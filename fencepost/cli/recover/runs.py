@@ -33,7 +33,6 @@ from fencepost.cli.recover.wording import (
     RESTORE_GUIDE,
     describe_answer,
     describe_bulk_undo,
-    describe_skip,
     describe_undo,
 )
 from fencepost.cli.text import outstanding_text
@@ -67,6 +66,7 @@ from fencepost.models.outstanding.resolutions import PARTLY_DONE, RESOLVABLE, RE
 from fencepost.models.outstanding.resolve_commands import format_resolve
 from fencepost.models.rerun.marks import OUTDATED, Mark
 from fencepost.models.runs import RERUN, RerunBody, ShowForm
+from fencepost.models.skip_reasons import describe_skip
 from fencepost.models.wording import abbreviate
 from fencepost.runner.ids import job_id
 from fencepost.worker.protocol import PERMANENT

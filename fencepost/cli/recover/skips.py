@@ -18,7 +18,6 @@ from fencepost.cli.recover.wording import (
     OVERRIDES,
     RESTORE_GUIDE,
     describe_answer,
-    describe_skip,
     describe_undo,
 )
 from fencepost.cli.text import outstanding_text
@@ -45,6 +44,7 @@ from fencepost.models.schedules import (
     BackfillBody,
     BackfillForm,
 )
+from fencepost.models.skip_reasons import describe_skip
 
 MAX_LISTED: Final = 500
 """How many occurrences of one range can be run at a time. A schedule's queue holds twice as many."""

@@ -41,6 +41,7 @@ from fencepost.models.schedules import (
     Triggered,
     UnresolvedForm,
 )
+from fencepost.models.skip_reasons import describe_skip
 
 NO_OCCURRENCES: Final = "no occurrences in this range"
 _OMITTED: Final = {
@@ -88,10 +89,6 @@ _LABELS: Final = {
     "notes": "note",
 }
 """Text labels for response fields whose JSON names are unclear."""
-_SKIPPED: Final = {
-    "overlap": "overlap: an earlier run of this schedule has not finished",
-    "queue_full": "queue_full: the schedule's queue is at its limit",
-}
 _LIMITS_OF_ATTESTATION: Final = (
     "An attestation neither cancels a permit nor undoes an effect, and it does not say whether the work was done."
     " Only you vouch that work outside Fencepost has stopped."
@@ -248,7 +245,7 @@ def is_skipped(value: object) -> TypeGuard[Triggered]:
 def skip_reason(run: Triggered) -> str:
     reason = cell(run.reason or None)
     hint = f"; see `fencepost show {run.blocked_by}` for the blocking run" if run.blocked_by else ""
-    return f"run {run.run_id} was recorded as Skipped ({_SKIPPED.get(reason, reason)}){hint}"
+    return f"run {run.run_id} was recorded as Skipped ({reason}: {describe_skip(reason)}){hint}"
 
 
 def apply_preview(preview: PreviewForm) -> list[Part]:

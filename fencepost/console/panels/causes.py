@@ -14,7 +14,7 @@ from fencepost.client.records import (
     occurrence_count,
     schedule_of,
 )
-from fencepost.console.panels.run_rows import SKIP_REASONS, describe_failure
+from fencepost.console.panels.run_rows import REASONS, describe_failure
 
 INTENTIONAL: Final = frozenset({"excluded", "dst_gap", "shadow"})
 """Skip reasons that are counted but not listed."""
@@ -96,8 +96,8 @@ def _summarize_cause(group: Sequence[AnyRun]) -> Cause:
         state=newest.state,
         schedules=schedules,
         count=count,
-        why=SKIP_REASONS.get(reason) or f"{describe_failure(newest) or reason.replace('_', ' ')}{retried}",
-        code=reason if reason in SKIP_REASONS else None,
+        why=REASONS.get(reason) or f"{describe_failure(newest) or reason.replace('_', ' ')}{retried}",
+        code=reason if reason in REASONS else None,
         run_id=newest.run_id,
         blocked_by=blocking_run(newest) if len(set(map(blocking_run, group))) == 1 else None,
         timezone=newest.timezone if len(schedules) == 1 else None,

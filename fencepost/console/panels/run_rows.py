@@ -26,6 +26,7 @@ from fencepost.conditions import health
 from fencepost.models.outstanding.resolutions import ResolutionForm
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import WAITING, ExplainedForm
+from fencepost.models.skip_reasons import SKIP_REASONS
 from fencepost.models.status.cluster import StatusForm
 from fencepost.runner.management.forms.fact_text import loss_reason
 from fencepost.worker.protocol import PERMANENT
@@ -34,29 +35,10 @@ LATE_S: Final = 1.0
 """Smaller delays are not shown."""
 NO_RETRY: Final = "no automatic retry"
 """For the reason `permanent`, which even a passing error has if the work is not idempotent."""
-SKIP_REASONS: Final = frozendict(
-    {
-        "dst_gap": "skipped by a DST change",
-        "excluded": "excluded by the schedule",
-        "frozen": "edited while the cluster was frozen",
-        "missed_window": "could not start in time, and was not caught up",
-        "no_business_day": "no business day within 31 days",
-        "not_succeeded": "its upstream had no recorded success",
-        "overlap": "an earlier run had not finished",
-        "period_held": "its period was held, or possibly held",
-        "period_omitted": "an edit left its period without an occurrence",
-        "queue_full": "the queue was full",
-        "restored": "may have run before the cluster was restored",
-        "shadow": "shadow mode",
-        "partly_paused": "a pause covered only one of its scheduled and its shifted time",
-        "shift_removed": "shift or the schedule was removed while it waited",
-        "superseded": "replaced by a later run",
-        "unresolved": "stop requested but not confirmed",
-        "unrecorded": "no run was recorded",
-        "upstream_settled": "its upstream's work was done in another way",
-        "withdrawn": "its rerun was withdrawn",
-    }
-)
+REASONS: Final = SKIP_REASONS | {
+    "unresolved": "stop requested but not confirmed",
+    "withdrawn": "its rerun was withdrawn",
+}
 _CONTRADICTIONS: Final = frozendict(
     {
         "succeeded": "that the work succeeded",
@@ -170,10 +152,6 @@ def _cause_key(row: RunRow) -> tuple[object, ...]:
     return row.code, row.blocked_by, row.why, row.resolution, row.is_outstanding
 
 
-def describe_skip(reason: str) -> str:
-    return SKIP_REASONS.get(reason) or reason.replace("_", " ")
-
-
 def describe_contradiction(resolution: ResolutionForm) -> str:
     """Return what a worker reported against a resolution, as the object of "reported"."""
     return _CONTRADICTIONS.get(resolution.contradiction or "", "something else")
@@ -212,7 +190,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         late_s=late_s if late_s >= LATE_S else None,
         worker=(attempt and attempt.worker) or None,
         why=", ".join(_notes(run, status)),
-        code=run.reason if run.reason in SKIP_REASONS else None,
+        code=run.reason if run.reason in REASONS else None,
         run_id=run.run_id,
         blocked_by=blocking_run(run),
         resolution=run.resolution or None,
@@ -239,7 +217,7 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
     elif run.reason == PERMANENT:
         yield NO_RETRY
     elif run.reason:
-        yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
+        yield REASONS.get(run.reason) or loss_reason(run.reason)
     yield from _period_notes(run)
     yield from restore_notes(run)
     if host := unconfirmed_host(run):

@@ -5,18 +5,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.schedules import ExplainedForm
-from fencepost.models.shift import MAX_MOVE_DAYS, NO_BUSINESS_DAY, PARTLY_PAUSED, SHIFT_REMOVED
+from fencepost.models.skip_reasons import SKIP_REASONS
 from fencepost.runner.calendar import Timing
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.shifting import is_excluded, moved_ms
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.shift.moves import Placed
 
-SKIP_REASONS: Final = {
-    NO_BUSINESS_DAY: f"`shift` found no business day within {MAX_MOVE_DAYS} days",
-    SHIFT_REMOVED: "it was waiting for a business day or in a pause when `shift` or the schedule was removed",
-    PARTLY_PAUSED: "the schedule was paused, but the pause did not cover both its scheduled and its shifted time",
-}
 _NOT_MOVED: Final = "not shifted, because one of its two times had passed when `shift` was applied"
 
 
@@ -45,4 +40,4 @@ def _explain_skip(timing: Timing, reason: str) -> str | None:
         return "its date is excluded" if timing.shift is None else f"its date is excluded, and it is {_NOT_MOVED}"
     if reason == "restored":
         return "it may have run early, before the cluster was restored"
-    return SKIP_REASONS.get(reason)
+    return None if reason == "dst_gap" else SKIP_REASONS.get(reason)

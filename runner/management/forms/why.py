@@ -8,9 +8,9 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.models.common import ActionForm, Launch
-from fencepost.models.outstanding.resolutions import UNRECORDED
 from fencepost.models.periods import RunPeriodForm
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
+from fencepost.models.skip_reasons import SKIP_REASONS
 from fencepost.runner.checkpoint.apply.rerun.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import (
@@ -31,7 +31,6 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.forms import shifted_occurrences
 from fencepost.runner.management.forms.advice import Offer
 from fencepost.runner.management.forms.blocked import describe_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
@@ -42,22 +41,9 @@ from fencepost.runner.schedule_spec import After
 MAX_EXAMINED: Final = 50
 _WAS_DISABLED: Final = "the schedule was disabled then"
 _DISABLED_OR_MAX_RUNS: Final = "the schedule was disabled then, or had reached `max_runs`"
-_SKIPPED: Final = frozendict(
-    {
-        "missed_window": "it missed its start time, and `catch_up` did not allow a late run",
-        "excluded": "the schedule excluded it at the time",
-        **shifted_occurrences.SKIP_REASONS,
-        "dst_gap": "it fell into a daylight saving gap",
-        "frozen": "the schedule was edited while the cluster was frozen",
-        NOT_SUCCEEDED: "a schedule that it runs after skipped this time, or had no result yet",
-        "upstream_settled": "its upstream's work was done by another run or resolved as done, which did not start it",
-        UNRECORDED: "it has no run on record",
-        "shadow": "the schedule was in shadow mode",
-    }
-)
 _MAY_HAVE_RUN: Final = frozendict(
     {
-        RESTORED: "it may have run before the cluster was restored",
+        RESTORED: SKIP_REASONS[RESTORED],
         PRUNED: "it may have run: its history was pruned; see `retention` and `keep` in `fencepost show {name}`",
         EARLIER_DEFINITION: "its work may have run: an earlier definition, or other time zone data, covered this period",
     }
@@ -275,4 +261,4 @@ def explain_future(form: ExplainedForm, row: Schedule, blocked: BlockedForm | No
 
 def _explain_without_run(at: str, reason: str, message: str | None) -> WhyForm:
     """Explain an occurrence that has no run, with `message` or else the standard text for `reason`."""
-    return WhyForm(at, reason, None, message or _SKIPPED.get(reason, reason))
+    return WhyForm(at, reason, None, message or SKIP_REASONS.get(reason, reason))

@@ -237,7 +237,7 @@ def test_change_and_dry_run_output() -> None:
     assert outcome(skipped).split("\n")[0] == "recorded, not launched"
     assert outcome(skipped | {"again": True}).split("\n")[0] == "recorded, not launched (earlier request with this key)"
     assert change_text.skip_reason(build(Triggered, skipped)).startswith(
-        "run r1 was recorded as Skipped (overlap: an earlier run of this"
+        "run r1 was recorded as Skipped (overlap: an earlier run"
     )
     assert change_text.skip_reason(build(Triggered, skipped | {"blocked_by": "r0"})).endswith(
         "; see `fencepost show r0` for the blocking run"

@@ -93,4 +93,4 @@ def test_a_missed_occurrence_is_described_as_not_caught_up() -> None:
     row |= {"scheduled_for": "2026-12-17T02:59:00Z", "reason": "missed_window", "attempts": [], "state": "Skipped"}
     row = build(RangeForm, row)
     (line,), (cause,) = run_rows([row]), group_by_cause([row])
-    assert line.why == cause.why == "could not start in time, and was not caught up"
+    assert line.why == cause.why == "it could not start in time, and was not caught up"

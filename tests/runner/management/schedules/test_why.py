@@ -189,7 +189,7 @@ async def test_missed_pruned_and_restored_occurrences_are_labelled() -> None:
     plan(owner, live, 2, missed=(Missed(one, two, 2, "missed_window"),), due=False)
     missed, _ = rows = await why(owner, "01:00:00", "02:00:00")
     assert words(rows) == ["missed_window"] * 2
-    left_out = "it missed its start time, and `catch_up` did not allow a late run; "
+    left_out = "it could not start in time, and was not caught up; "
     assert missed["says"].startswith(left_out + "`fencepost backfill demo/tick"), "true after a freeze, too"
     owner.db.execute("DELETE FROM skips")
     for column, table, what in (("restored_ms", "head", "restored"), ("pruned_before_ms", "schedules", "pruned")):
