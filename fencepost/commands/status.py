@@ -4,6 +4,7 @@ from argparse import Namespace
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 from msgspec import to_builtins
 
@@ -13,6 +14,11 @@ from fencepost.cli.text import status_text
 from fencepost.client import api
 from fencepost.conditions import find_conditions
 from fencepost.errors import Exit, Failure
+from fencepost.models.common import MAX_LISTED
+from fencepost.models.outstanding.decisions import DecisionForm
+
+MAX_DECISIONS: Final = 20
+"""The runs whose errors are read."""
 
 
 def register(commands: Commands) -> None:
@@ -23,7 +29,7 @@ def register(commands: Commands) -> None:
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
-    result, undecided = shell.client.full_status(), None
+    result, decisions = shell.client.full_status(), list[DecisionForm]()
     if (status := result.value_or_none) is not None:
         conditions = find_conditions(status)  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins([each.form() for each in conditions])})
@@ -34,10 +40,9 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
         if status.outstanding and status.workers is not None:  # otherwise the owner has just failed to answer
             with suppress(Failure):
                 result = replace(result, json=result.json | {"unfinished": shell.client.read(api.unfinished()).json})
-        reports_decisions = any(each.finding.awaits_decision for each in conditions)
-        if status.workers is not None and not arguments.json and not reports_decisions:
+        if status.workers is not None and not arguments.json:
             with suppress(Failure):
-                undecided = next(
-                    (each.name for each in shell.client.read(api.decisions(limit=1, brief=True)).value), None
-                )
-    return shell.show(arguments, result, partial(status_text.status, undecided=undecided))
+                decisions += (first := shell.client.read(api.decisions(limit=MAX_DECISIONS))).value
+                if first.next_page is not None:  # skips come last, and no condition reports some of them
+                    decisions += shell.client.read(api.decisions(state="Skipped", brief=True, limit=MAX_LISTED)).value
+    return shell.show(arguments, result, partial(status_text.status, decisions=decisions))

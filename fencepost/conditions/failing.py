@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.conditions import health, late, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
-from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
+from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of, name_job
 from fencepost.models.status.cluster import StatusForm, TroubledForm
 from fencepost.models.status.conditions import ConditionKey, RetryingForm, UnsuccessfulJobsForm
 from fencepost.models.status.latest_run import LatestRunForm
@@ -86,7 +86,8 @@ def _of_jobs(jobs: list[UnsuccessfulJobsForm], status: StatusForm) -> Finding:
     if all(each.is_outstanding and not each.is_by_default for each in jobs):
         causes.insert(0, outstanding.key_of(namespace, task))
     return Finding(
-        f"{number} of {work} in {namespace} {outcomes}. The latest run {describe_end(latest)}",
+        f"{number} of {work} in {namespace} {outcomes}. {name_job(namespace, latest.job_id, count) or 'The latest run'}"
+        f" {describe_end(latest)}",
         task,
         namespace,
         problem=JOBS,

@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
-from fencepost.conditions.run_text import count_work
+from fencepost.conditions.run_text import label_work
 from fencepost.manual import cite
 from fencepost.models.outstanding.late import LateGroupForm
 from fencepost.models.status.cluster import StatusForm
@@ -34,11 +34,11 @@ def keys_of(namespace: str, name: str) -> list[ConditionKey]:
 )
 def _late(status: StatusForm) -> Iterator[Finding]:
     for group in status.late:
-        number = count_work(group.count, "job" if group.schedule_id is None else "run", has_more=group.has_more)
+        unit = "job" if group.schedule_id is None else "run"
+        work = label_work(group.namespace, group.name, group.count, unit, group.job_id, has_more=group.has_more)
         subject = "It" if group.count == 1 else "The first"
         yield Finding(
-            f"Required work is late: {group.namespace}/{group.name} ({number}, since {group.since})."
-            f" {subject} waits for {group.waits_for}.",
+            f"Required work is late: {work}, since {group.since}. {subject} waits for {group.waits_for}.",
             group.name,
             group.namespace,
             next_step=f"See `fencepost show {group.run_id}`." if group.run_id else "",

@@ -5,7 +5,7 @@ from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
-from fencepost.conditions.run_text import count_work, describe_doubt, describe_end, error_of, exception_of
+from fencepost.conditions.run_text import describe_doubt, describe_end, error_of, exception_of, label_work
 from fencepost.models.once import PERIOD_HELD, UPSTREAM_SETTLED
 from fencepost.models.outstanding.outstanding_work import OutstandingGroupForm
 from fencepost.models.status.cluster import StatusForm
@@ -55,14 +55,14 @@ def _of_required_work(group: OutstandingGroupForm, status: StatusForm) -> Findin
     latest = group.latest
     run = group.run or LatestRunForm(run_id=latest.run_id, state=latest.state, reason=latest.reason)
     is_running = group.stage == "rerunning" or group.upstream_problem == "running"
-    number = count_work(group.count, "job" if group.schedule_id is None else "run", job_id=latest.job_id)
+    unit = "job" if group.schedule_id is None else "run"
     cause = _WITHOUT_REQUIREMENT.get(latest.reason, "Required work is outstanding: {}.")
     return Finding(
         f"{cause} {_describe_latest(group, run)}",
         group.name,
         group.namespace,
         next_step="See `fencepost runs --outstanding`.",
-        label=f"{group.namespace}/{group.name} ({number})",
+        label=label_work(group.namespace, group.name, group.count, unit, latest.job_id),
         count=group.count,
         explained_by=_causes(group, status),
         detail=describe_doubt(run),
@@ -102,13 +102,12 @@ def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKe
 
 
 def _of_interrupted(jobs: UnsuccessfulJobsForm, status: StatusForm) -> Finding:
-    number = count_work(jobs.count, "job", has_more=jobs.has_more, job_id=jobs.job_id)
     return Finding(
         f"Work needs a decision: {{}}. The latest run {describe_end(jobs)}",
         jobs.task,
         jobs.namespace,
         problem=INTERRUPTED,
-        label=f"{jobs.namespace}/{jobs.task} ({number})",
+        label=label_work(jobs.namespace, jobs.task, jobs.count, "job", jobs.job_id, has_more=jobs.has_more),
         count=jobs.count,
         detail=describe_doubt(jobs),
         run_id=jobs.run_id,

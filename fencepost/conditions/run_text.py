@@ -20,11 +20,19 @@ _STATES: Final[dict[str | None, str]] = {
 }
 
 
-def count_work(count: int, unit: str, *, has_more: bool = False, job_id: str | None = None) -> str:
-    """Return `3 jobs`, or `job ID` if there is only one."""
-    if count == 1 and job_id is not None and _PLAIN_NAME.fullmatch(job_id):
-        return f"job {job_id}"
+def count_work(count: int, unit: str, *, has_more: bool = False) -> str:
     return f"{count:,} or more {unit}s" if has_more else f"{count:,} {unit}{'s' * (count != 1)}"
+
+
+def name_job(namespace: str, job_id: str | None, count: int = 1) -> str | None:
+    """Return the name that `recover`, `runs` and the console give a job; None for several, or an ID that is not plain."""
+    return f"{namespace}/job:{job_id}" if count == 1 and job_id and _PLAIN_NAME.fullmatch(job_id) else None
+
+
+def label_work(namespace: str, name: str, count: int, unit: str, job_id: str | None, *, has_more: bool = False) -> str:
+    """Return `shop/mail (3 jobs)`, or `shop/job:order-7 (mail)` if there is only that job."""
+    job = name_job(namespace, job_id, count)
+    return f"{job} ({name})" if job else f"{namespace}/{name} ({count_work(count, unit, has_more=has_more)})"
 
 
 def name_groups(first: Sequence[str], count: int) -> str:

@@ -5,7 +5,8 @@ from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import RUN_RECOVER, SOON_S, Catalog, Finding
-from fencepost.conditions.run_text import name_groups
+from fencepost.conditions.health import WorkerState
+from fencepost.conditions.run_text import label_work, name_groups, name_job
 from fencepost.models.outstanding.late import UnknownGroupForm
 from fencepost.models.status.cluster import StatusForm
 from fencepost.models.status.conditions import ConditionKey, UnresolvedHostForm
@@ -43,10 +44,14 @@ def _of_host(host: UnresolvedHostForm, status: StatusForm) -> Finding:
     if pods := host.worker_pods:
         on_place = f" in {'pod' if len(pods) == 1 else 'pods'} {abbreviate(pods)}{on_place}"
     work = ", ".join(host.work) + (f" and {host.more_work} more" if host.more_work else "")
+    if host.work and host.attempts == 1:
+        namespace, _, task = host.work[0].partition("/")
+        work = f"{job} ({task})" if (job := name_job(namespace, host.job_id)) else work
     blocked = describe_blocked(host.blocked_schedules, host.pools, status, host)
     workers = abbreviate([name for name in host.workers if name])
     return Finding(
-        f"{plural(host.attempts, 'run')} with an unknown outcome{on_place}{work and f': {work}'}.{blocked}",
+        f"{plural(host.attempts, 'run')} with an unknown outcome{on_place}{work and f': {work}'}.{blocked}"
+        + _advise_restart(host, status),
         place,
         count=host.attempts,
         run_id=host.run_id,
@@ -59,6 +64,15 @@ def _of_host(host: UnresolvedHostForm, status: StatusForm) -> Finding:
     )
 
 
+def _advise_restart(host: UnresolvedHostForm, status: StatusForm) -> str:
+    """A worker that returns reports what its ledger shows, and nothing else runs its work meanwhile."""
+    if not status.workers or host.worker_pods:  # `no_workers` has this advice, and Kubernetes restarts a pod
+        return ""
+    down = {each.name for each in status.workers if health.worker_state(each, status) is WorkerState.OUT_OF_CONTACT}
+    names = [name for name in host.workers if name in down or name.partition("/")[0] in (status.unheard or ())]
+    return f" Restart worker {abbreviate(names)} if you can." if names else ""
+
+
 def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
     """Report required work in its namespace too, whose rules do not receive the host's condition."""
     name, hosts = f"{group.namespace}/{group.name}", health.hosts_of(group.worker, status)
@@ -68,7 +82,7 @@ def of_required_work(group: UnknownGroupForm, status: StatusForm) -> Finding:
         f"Required work has an unknown outcome: {{}}.{blocked}",
         group.name,
         group.namespace,
-        label=f"{name} ({plural(group.count, 'run')})",
+        label=label_work(group.namespace, group.name, group.count, "run", group.job_id),
         count=group.count,
         explained_by=[*map(health.unresolved_key, hosts), ConditionKey("past_timeout", group.namespace, group.name)],
         run_id=group.run_id,

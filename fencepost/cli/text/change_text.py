@@ -41,7 +41,7 @@ from fencepost.models.schedules import (
     Triggered,
     UnresolvedForm,
 )
-from fencepost.models.skip_reasons import describe_skip
+from fencepost.models.skip_reasons import SKIP_REASONS
 
 NO_OCCURRENCES: Final = "no occurrences in this range"
 _OMITTED: Final = {
@@ -245,7 +245,8 @@ def is_skipped(value: object) -> TypeGuard[Triggered]:
 def skip_reason(run: Triggered) -> str:
     reason = cell(run.reason or None)
     hint = f"; see `fencepost show {run.blocked_by}` for the blocking run" if run.blocked_by else ""
-    return f"run {run.run_id} was recorded as Skipped ({reason}: {describe_skip(reason)}){hint}"
+    why = f"{reason}: {SKIP_REASONS[reason]}" if reason in SKIP_REASONS else reason
+    return f"run {run.run_id} was recorded as Skipped ({why}){hint}"
 
 
 def apply_preview(preview: PreviewForm) -> list[Part]:

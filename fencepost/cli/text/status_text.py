@@ -9,45 +9,65 @@ from fencepost.cli.output import Bad, ByDestination, Dated, Good, Page, Part, Ta
 from fencepost.client.formatting import cell, format_slots, format_worker_scope
 from fencepost.conditions import failing, find_conditions, health
 from fencepost.conditions.definition import RUN_RECOVER, Condition
+from fencepost.conditions.health import WorkerState
 from fencepost.conditions.incidents import Incident, group_incidents
 from fencepost.conditions.pages import PageContents
 from fencepost.manual import cite
 from fencepost.manual.kubernetes import BACKUP_GUIDE
+from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.status.cluster import StatusForm, VoterForm
 from fencepost.models.wording import abbreviate
 
 MAX_INSTANCES: Final = 20
 """Workers listed per credential; the rest are counted."""
 MAX_PER_TYPE: Final = 3
-"""Further problems of a type share a line."""
+"""Further problems of a type share a line, and further errors of a problem are left out."""
+_WITHOUT_CONDITION: Final = frozenset({"blocked", "upstream_done", "awaited"})
+"""The causes of a decision that no condition reports, because only a search of the history finds them."""
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
 
 
-def status(view: StatusForm, *, undecided: str | None = None) -> Page:
-    """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
+def status(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> Page:
+    """Format a status response: owner, conditions, voters, workers, run counts and last backup.
+
+    Args:
+        decisions: the first work that awaits a decision.
+    """
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
     )
-    footer = [f"Recorded runs: {runs or 'none'}.", _describe_backup(view), _describe_reporter(view)]
-    is_brief = undecided or _has_problem(view)
-    details: list[Part] = ["", _voters_table(view), "", *_workers_section(view), "", *footer]
+    footer = ["", *_workers_section(view), "", f"Recorded runs: {runs or 'none'}.", _describe_backup(view)]
+    summary, *problems = headline(view, decisions)
+    voters: list[Part] = ["", _voters_table(view)]
+    is_brief = bool(decisions) or _has_problem(view)
+    # A terminal mentions voters only if they bear on a problem, or a healthy cluster has several.
+    are_voters_well = view.owner is not None and health.quorum(view).available == len(view.voters)
+    shows_voters = not (are_voters_well and (is_brief or len(view.voters) == 1))
+    if is_brief:
+        rest = list(_summarize_workers(view))
+    else:
+        rest = [*footer, _describe_reporter(view) if shows_voters else f"Cluster version: {view.cluster_version}."]
     return [
-        *headline(view, undecided=undecided),
-        ByDestination(terminal=list(_tables_of_incident(view)) if is_brief else details, pipe=details),
+        ByDestination(terminal=[summary] if shows_voters else [], pipe=[summary]),
+        *problems,
+        ByDestination(
+            terminal=[*voters, *rest] if shows_voters else rest, pipe=[*voters, *footer, _describe_reporter(view)]
+        ),
     ]
 
 
-def _tables_of_incident(view: StatusForm) -> Iterator[Part]:
-    """Yield the details that bear on a problem. They name no next step, because each problem has its own."""
-    if health.quorum(view).available < len(view.voters):
-        yield from ("", _voters_table(view))
+def _summarize_workers(view: StatusForm) -> Iterator[Part]:
+    """Yield one line that has the workers by state. It names no next step, because each problem has its own."""
     if view.workers is None:
-        yield from ("", *_workers_section(view))
+        yield from _workers_section(view)
     elif view.workers:
-        yield from ("", _workers_table(view))
-        if unseen := health.unseen_workers(view):
-            yield f"Not seen: {abbreviate(unseen)}."
+        by_state: dict[WorkerState, list[str]] = {}
+        for each in view.workers:
+            by_state.setdefault(health.worker_state(each, view), []).append(each.name)
+        by_state[WorkerState.NOT_SEEN] = health.unseen_workers(view)
+        states = (f"{abbreviate(names)} {state.value.lower()}" for state, names in by_state.items() if names)
+        yield f"Workers: {'; '.join(states)}."
 
 
 def _has_problem(view: StatusForm) -> bool:
@@ -59,28 +79,24 @@ def _is_problem(condition: Condition) -> bool:
     return condition.severity != "info" or condition.name == failing.NAME
 
 
-def headline(view: StatusForm, *, undecided: str | None = None) -> list[Part]:
-    """Format the owner and the quorum, then the conditions.
-
-    Args:
-        undecided: the first work that awaits a decision, although no condition may report it.
-    """
+def headline(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> list[Part]:
+    """Format one line on the owner and the quorum, and then the conditions."""
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
     # The first line reports a missing owner.
     incidents = group_incidents([each for each in find_conditions(view) if each.name != "no_owner"], MAX_PER_TYPE)
     # After a crash, a terminal leaves out the notes, which call for no action.
     urgent = [each for each in incidents if each.at or not each.is_information] if view.unresolved else incidents
-    listed = ByDestination(terminal=list(_describe_incidents(urgent)), pipe=list(_describe_incidents(incidents)))
+    listed = ByDestination(
+        terminal=list(_describe_incidents(urgent, decisions)), pipe=list(_describe_incidents(incidents, decisions))
+    )
     if health.is_seeking_owner(view):
         return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), listed]
     if view.owner is None:
         return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), listed]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
-    if undecided and not any(each.awaits_decision for each in incidents):
-        return [summary, listed, Warn(f"Skipped or stopped work awaits a decision, such as {undecided}. {RUN_RECOVER}")]
-    if not _has_problem(view):
+    if not decisions and not _has_problem(view):
         return [summary, Good("No action needed."), listed]
     return [summary, listed]
 
@@ -167,9 +183,11 @@ def _worker_scopes(view: StatusForm) -> Iterator[str]:
         yield f"Scope of {', '.join(credentials)}: {scope}."
 
 
-def _describe_incidents(incidents: Sequence[Incident]) -> Iterator[Part]:
+def _describe_incidents(incidents: Sequence[Incident], decisions: Sequence[DecisionForm]) -> Iterator[Part]:
     """Yield each incident with its next step. Those that await a decision share one, after the last of them."""
     undecided = [each for each in incidents if each.awaits_decision]
+    if decisions and not undecided:
+        yield from (_describe_further_work(decisions), Bad(RUN_RECOVER))
     for incident in incidents:
         contents, style = incident.contents, Warn if incident.is_information else Bad
         text = contents.summary if incident.awaits_decision else f"{contents.summary} {contents.next_step}".rstrip()
@@ -177,14 +195,47 @@ def _describe_incidents(incidents: Sequence[Incident]) -> Iterator[Part]:
             yield Dated(incident.at, style(text))
         else:
             yield style(text if incident.is_information else f"- {text}")
-        yield from _describe_error(contents)
+        yield from _describe_errors(contents, _failed_runs(incident, decisions))
         for symptom in incident.consequences:
             yield f"  {symptom.summary}"
-            yield from _describe_error(symptom)
+            yield from _describe_errors(symptom, ())
         if undecided and incident is undecided[-1]:
+            if further := [each for each in decisions if each.cause in _WITHOUT_CONDITION]:
+                yield _describe_further_work(further)
             yield Bad(RUN_RECOVER)
 
 
-def _describe_error(contents: PageContents) -> list[str]:
-    error = contents.first.finding.error
-    return [f"  Error: {cell(error)}"] if error else []
+def _describe_further_work(decisions: Sequence[DecisionForm]) -> Part:
+    kind = "Skipped" if all(each.state == "Skipped" for each in decisions) else "Other"
+    return Warn(f"- {kind} work awaits a decision: {abbreviate(list(dict.fromkeys(each.name for each in decisions)))}.")
+
+
+def _failed_runs(incident: Incident, decisions: Sequence[DecisionForm]) -> list[DecisionForm]:
+    """Return the runs of an incident that have an error, as far as the first decisions include them."""
+    names = {each.names for each in incident.causes if each.finding.awaits_decision and each.type.is_failed_work}
+    return [
+        each
+        for each in decisions
+        if each.errors and each.cause in {"outstanding", "interrupted", "failed"} and _work_of(each) in names
+    ]
+
+
+def _work_of(item: DecisionForm) -> str:
+    return f"{item.namespace}/{item.schedule or item.task or f'endpoint:{item.endpoint}'}"
+
+
+def _describe_errors(contents: PageContents, runs: Sequence[DecisionForm]) -> list[str]:
+    """Return the latest run's error or, if the runs failed differently, the first errors with their runs."""
+    latest = contents.first.finding
+    by_error: dict[str, list[str]] = {}
+    if latest.error and all(each.run_id != latest.run_id for each in runs):
+        by_error[latest.error] = ["the latest"]
+    for each in reversed(runs):
+        by_error.setdefault(each.errors[-1], []).append(each.name if each.job_id else f"{each.name} at {each.at}")
+    if len(by_error) <= 1:
+        return [f"  Error: {cell(latest.error)}"] if latest.error else []
+    lines = [
+        f"  {cell(first)}{f' and {len(others)} more' if others else ''}: {cell(error)}"
+        for error, (first, *others) in list(by_error.items())[:MAX_PER_TYPE]
+    ]
+    return [*lines, "  There are further errors."] if len(by_error) > MAX_PER_TYPE else lines

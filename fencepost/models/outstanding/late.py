@@ -19,6 +19,7 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
         pool: of that run.
         state: of that run, if the others that were examined have the same state and schedule; otherwise null.
         worker: of that run's last attempt.
+        job_id: of `run_id`; null for a schedule.
         is_by_default: they are one-off jobs that are required only by default.
         has_reminders: false if the work is required only by default, and has no `once`.
     """
@@ -39,6 +40,7 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
     worker: str | None = None
     is_by_default: bool = False
     has_reminders: bool = True
+    job_id: str | None = None
 
 
 class UnknownGroupForm(Struct, frozen=True, kw_only=True):
@@ -52,6 +54,7 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
         pool: of that run.
         blocked_groups: how many groups have no free slot, and one that these runs hold.
         group_names: the first of those.
+        job_id: of `run_id`; null for a schedule.
         is_by_default: they are one-off jobs that are required only by default.
         has_reminders: false if the work is required only by default, and has no `once`.
     """
@@ -67,3 +70,4 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
     group_names: list[str] = []
     is_by_default: bool = False
     has_reminders: bool = True
+    job_id: str | None = None

@@ -188,6 +188,7 @@ class UnresolvedHostForm(Struct, frozen=True):
         blocked_schedules: the first of the schedules in which no later run starts until these are confirmed.
         blocked_groups: how many groups have no free slot, and one that these hold.
         group_names: the first of those.
+        job_id: of `run_id`; null for a schedule.
     """
 
     host: str | None
@@ -203,6 +204,7 @@ class UnresolvedHostForm(Struct, frozen=True):
     blocked_schedules: list[str] = []
     blocked_groups: int = 0
     group_names: list[str] = []
+    job_id: str | None = None
 
 
 class PastTimeoutForm(Struct, frozen=True):

@@ -148,44 +148,121 @@ def test_a_job_that_was_killed_and_then_failed_shows_its_failure():
         assert "and then failed (raised KeyError)" in text
 
 
-def test_a_deployment_and_a_crash_fit_in_100_words_and_have_one_next_step():
-    site = Payouts()
-    asyncio.run(site.define(payout(idempotent=False), pools=[{"name": "default", "limit": 4}]))
+def start_job(site, task, n=0):
+    body = {"namespace": "demo", "id": f"{task}-{n}", "call": {"task": task}}
+    site.run_id = asyncio.run(site.post("/v1/jobs", body))["run_id"]
+    site.start()
 
-    def start_job(task, n=0):
-        body = {"namespace": "demo", "id": f"{task}-{n}", "call": {"task": task}}
-        site.run_id = asyncio.run(site.post("/v1/jobs", body))["run_id"]
-        site.start()
 
-    for task in ("refund", "export"):
-        start_job(task)
-        site.fails(failure_kind="cut_off", stop_cause="shutdown")
+def start_payout(site, **settings):
+    asyncio.run(site.define(payout(idempotent=False, **settings), pools=[{"name": "default", "limit": 4}]))
     site.run_id = site.due(1)
     site.start()
+
+
+def terminal_status(site, silent_s=0.5):
+    """Return the status of a single server, whose worker last polled that long ago."""
+    status = client(site.voter).read(api.status()).value
+    worker = WorkerForm("w1", "a", silent_s, None, False, None, [PlacesForm(None, None, 0, 8)])
+    status = replace(status, voters=[replace(status.voters[0], suffrage="voter")], workers=[worker], unheard=[])
+    status = replace(status, backup=status.now, timing={"contact_s": 30}, unpaged_namespaces=[])
+    page = status_text.status(status, client(site.voter).read(api.decisions()).value)
+    return " ".join(on_terminal(80, lambda: stdio.write_stdout(stdio.render_page(page, False))).split())
+
+
+def a_deployment_and_a_crash(site):
+    for task in ("refund", "export"):
+        start_job(site, task)
+        site.fails(failure_kind="cut_off", stop_cause="shutdown")
+    start_payout(site)
     site.exits()
     for n in range(3):
-        start_job("mail", n)
+        start_job(site, "mail", n)
         site.exits()
-    status = client(site.voter).read(api.status()).value
-    worker = WorkerForm("w1", "a", 0.5, None, False, None, [PlacesForm(None, None, 0, 8)])
-    status = replace(status, voters=[replace(status.voters[0], suffrage="voter")], workers=[worker], unheard=[])
-    page = status_text.status(replace(status, backup=status.now))
-    text = " ".join(on_terminal(80, lambda: stdio.write_stdout(stdio.render_page(page, False))).split())
+    text = terminal_status(site)
+    assert [text.count(name) for name in ("demo/job:refund-0", "demo/job:export-0", "demo/mail")] == [1, 1, 1]
+    assert re.search("blocks .*demo/payout.* pool default", text)
+    return text
+
+
+def a_dead_worker(site):
+    start_payout(site)
+    site.lose()
+    assert "Restart" not in terminal_status(site)
+    text = terminal_status(site, silent_s=120)
+    assert "Restart worker w1" in text
+    return text
+
+
+def jobs_with_different_errors(site):
+    for n in range(6):
+        start_job(site, "mail", n)
+        site.fails(tail=f"SMTPError: {550 + min(n, 4)} the mailbox is unavailable")
+    text = terminal_status(site)
+    listed = re.findall(r"demo/job:mail-(\d)( and 1 more)?: SMTPError: (\d+)", text)
+    assert (len(listed), "further errors" in text) == (3, True)
+    assert all(int(code) == 550 + min(int(n), 4) and bool(more) == (code == "554") for n, more, code in listed)
+    return text
+
+
+def an_outage_of_a_database(site):
+    start_payout(site)
+    site.fails(tail="OperationalError: connection refused")
+    for task in ("mail", "refund", "export"):
+        for n in range(2):
+            start_job(site, task, n)
+            site.fails(tail="OperationalError: connection refused")
+    return terminal_status(site)
+
+
+def skips_behind_a_lost_run_and_a_failed_job(site):
+    start_payout(site, required=False, overlap="skip")
+    site.lose()
+    assert site.due(2) is None
+    asyncio.run(site.attest())
+    asyncio.run(site.post("/v1/resolve", {"run_id": site.run_id, "outcome": "done"}))
+    start_job(site, "mail")
+    site.fails(tail="SMTPError: 550 the mailbox is unavailable")
+    for text in (cli_output(site.voter, ["status"]), terminal_status(site)):
+        assert "Skipped work awaits a decision: demo/payout" in text
+    return text
+
+
+@pytest.mark.parametrize(
+    "incident",
+    [
+        a_deployment_and_a_crash,
+        a_dead_worker,
+        jobs_with_different_errors,
+        an_outage_of_a_database,
+        skips_behind_a_lost_run_and_a_failed_job,
+    ],
+)
+def test_an_incident_fits_in_100_words_and_names_one_command(incident):
+    text = incident(Payouts())
     assert len(text.split()) < 100, text
     assert re.findall("`fencepost [^`]*`", text) == ["`fencepost recover`"]
-    assert [text.count(f"demo/{task}") for task in ("refund", "export", "mail")] == [1, 1, 1]
-    assert re.search("blocks .*demo/payout.* pool default", text)
+    assert not re.findall("(?i)voter|owner|condition|attempt|occurrence|quiesced|idempotent|generation", text)
+
+
+@pytest.mark.parametrize("settings", [{}, {"required": False}])
+@pytest.mark.parametrize("end", [Payouts.fails, Payouts.is_cut_off, Payouts.lose])
+def test_a_job_has_the_name_of_its_decision_in_status_and_pages(settings, end):
+    site = started_job(**settings)
+    end(site)
+    (decision,) = client(site.voter).read(api.decisions()).value
+    conditions = find_conditions(client(site.voter).read(api.status()).value)
+    texts = [page_text(each) for each in conditions if each.finding.awaits_decision]
+    assert texts
+    assert all(decision.name in text for text in (*texts, prose(site, "status")))
 
 
 def test_each_error_is_printed_under_its_own_work():
     site = Payouts()
     for task in ("mail", "refund"):
-        site.run_id = asyncio.run(site.post("/v1/jobs", {"namespace": "demo", "id": task, "call": {"task": task}}))[
-            "run_id"
-        ]
-        site.start()
+        start_job(site, task)
         site.fails(tail=f"OSError: no {task}")
-    found = re.findall(r"demo/(\w+) .*\n  Error: OSError: no (\w+)", cli_output(site.voter, ["status"]))
+    found = re.findall(r"demo/job:(\w+)-0 .*\n  Error: OSError: no (\w+)", cli_output(site.voter, ["status"]))
     assert sorted(found) == [("mail", "mail"), ("refund", "refund")]
 
 

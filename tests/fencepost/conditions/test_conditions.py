@@ -10,6 +10,7 @@ from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions import voters as voter_conditions
 from fencepost.conditions.incidents import group_incidents
+from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.status.cluster import SERVE_POOL_HINT, StatusForm
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.notification_text import event_text
@@ -202,7 +203,7 @@ def test_status_gives_no_all_clear_above_failed_jobs():
 
 
 def test_status_gives_no_all_clear_while_work_awaits_a_decision():
-    text = plain(headline(status(), undecided="shop/cleanup"))
+    text = plain(headline(status(), [build(DecisionForm, {"namespace": "shop", "schedule": "cleanup"})]))
     assert ("No action needed" in text, "shop/cleanup" in text, "`fencepost recover`" in text) == (False, True, True)
 
 

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts import open_alerts
 from fencepost.runner.checkpoint.tables.dependants import required_chains
 from fencepost.runner.checkpoint.tables.outstanding.outstanding_rows import TASK_PREFIX
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.api.outstanding.late_search import LateWork, PossiblyLateWork
 from fencepost.runner.management.api.runs.run_routes import read_waiting_reason
@@ -68,6 +68,7 @@ def _with_run(db: sqlite3.Connection, form: LateGroupForm, runs: list[Run | None
         form,
         run_id=run.run_id,
         task=run.needs if run.kind == "task" else None,
+        job_id=job_id(run.schedule) if run.is_job else None,
         pool=run.pool,
         state=run.state.value if is_uniform else None,
         worker=attempts[-1].worker if attempts else None,

@@ -33,7 +33,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     RUN_SCHEDULE,
     RUN_TASK,
 )
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.api.access.permissions import may_access
 from fencepost.worker.protocol.worker_pod import WorkerPod
 
@@ -69,7 +69,7 @@ _IN_GROUPS: Final = (
 # An outstanding run that is Unknown again is reported as outstanding.
 _REQUIRED: Final = (
     f"SELECT runs.namespace, IIF({IS_JOB}, needs, name), run_id, claimed_ms, worker, authority, {IS_JOB} AND NOT {IS_REQUIRED},"
-    f" {IS_REQUIRED} OR json_extract(spec, '$.once') IS NOT NULL"
+    f" {IS_REQUIRED} OR json_extract(spec, '$.once') IS NOT NULL, IIF({IS_JOB}, name, NULL)"
     f" FROM (SELECT run_id, claimed_ms, worker, authority {IN_SLICE} AND released = 0)"
     " CROSS JOIN runs USING (run_id) CROSS JOIN schedules USING (schedule_id)"
     f" WHERE {IS_REQUIRED_OR_DEFAULT} AND outstanding_revision IS NULL AND {NOT_DELIVERY}"
@@ -84,6 +84,7 @@ class _RequiredGroup(Struct, gc=False):
     run_id: str
     worker: str
     pool: str
+    job_name: str | None
     is_by_default: bool = True
     has_reminders: bool = False
 
@@ -141,7 +142,9 @@ class _Host:
         work = [latest.work, *(name for name in self.first_work if name != latest.work)][:MAX_NAMED]
         attempts = queries.attempts(db, latest.run_id)  # the run may have been pruned since an earlier slice
         since_ms = attestable.last_transition_ms(db, attempts[-1]) if attempts else None
+        run = queries.run(db, latest.run_id)
         return UnresolvedHostForm(
+            job_id=job_id(run.schedule) if run is not None and run.is_job else None,
             host=latest.host,
             workers=sorted({row.worker for row in rows}),
             attempts=self.attempts,
@@ -198,11 +201,12 @@ class UnresolvedSearch:
     def _read_required(self, db: sqlite3.Connection, bounds: Mapping[str, object]) -> None:
         keys = set(self._first_required)
         rows = db.execute(_REQUIRED, bounds)
-        for namespace, name, run_id, claimed_ms, worker, pool, is_by_default, has_reminders in rows:
+        for namespace, name, run_id, claimed_ms, worker, pool, is_by_default, has_reminders, job_name in rows:
             if not may_access(self._principal, namespace):
                 continue
             keys.add((namespace, name))
-            group = self._required.setdefault((namespace, name), _RequiredGroup(0, claimed_ms, run_id, worker, pool))
+            first = _RequiredGroup(0, claimed_ms, run_id, worker, pool, job_name)
+            group = self._required.setdefault((namespace, name), first)
             group.is_by_default &= bool(is_by_default)
             group.has_reminders |= bool(has_reminders)
             if run_id not in self._required_run_ids:
@@ -210,6 +214,7 @@ class UnresolvedSearch:
                 group.runs += 1
             if claimed_ms > group.claimed_ms:
                 group.claimed_ms, group.run_id, group.worker, group.pool = claimed_ms, run_id, worker, pool
+                group.job_name = job_name
         self._first_required = heapq.nsmallest(MAX_LISTED, keys)
 
     def _read_groups(self, db: sqlite3.Connection, bounds: Mapping[str, object]) -> None:
@@ -261,4 +266,5 @@ class UnresolvedSearch:
             group_names=list(islice(blocked.values(), MAX_NAMED)),
             is_by_default=group.is_by_default,
             has_reminders=group.has_reminders,
+            job_id=group.job_name and job_id(group.job_name),
         )

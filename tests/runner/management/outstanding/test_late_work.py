@@ -38,7 +38,7 @@ async def test_a_hung_run_is_late_after_a_day_and_stays_untouched():
     assert "still running" in await becomes_late_at(site, site.at_ms(1) + DAY_MS)
     assert await site.items() == []
     printed = await site.cli("status")
-    assert "Required work is late: demo/payout (1 run" in printed.out
+    assert "Required work is late: demo/payout (1 run)" in printed.out
     assert "No action needed" not in printed.out
     metrics = await site.voter.ask("GET", "/metrics")
     assert b'fencepost_late_occurrences{namespace="demo"} 1.0' in metrics.body
