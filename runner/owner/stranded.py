@@ -50,6 +50,8 @@ SLOW_SLICE_INTERVAL_S: Final = 1.0
 """After `FAST_SLICES`. A slice takes up to 35 ms, so a survey of any length then uses a few percent of a core."""
 MIN_REST_S: Final = 5.0
 """Between surveys."""
+MAX_FRESH_SCHEDULES: Final = 20
+"""With more, a status uses the last survey. Reading this many again costs about as much as the rest of a status."""
 LONG_WAIT_MS: Final = LATENESS_MS
 MAX_SUBJECTS: Final = 20
 """Groups per namespace. Further work is counted by cause alone, under the subject `OTHERS`."""
@@ -118,6 +120,7 @@ class Survey:
     groups: dict[GroupKey, StrandedGroup] = field(default_factory=dict)
     position: Position | None = START
     slices: int = 0
+    schedules: int = 0
     has_more_jobs: bool = False
     saw_every_task: bool = False
     ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -137,6 +140,7 @@ class Survey:
             if is_last and self.position is not None:
                 found += self._sample_later_jobs(db, fleet, self.position)
         self.slices += 1
+        self.schedules += sum(work.what == "schedule" for work in found)
         frozen, throttles = queries.head(db).frozen, Throttles.as_stored(db)
         for work in found:
             worker_problem = _worker_problem(work, fleet)
@@ -281,12 +285,13 @@ class StrandedWatch:
     def groups(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> dict[GroupKey, StrandedGroup]:
         """Return what cannot start now, reading at most one slice; nothing until all workers have had time to poll.
 
-        If there is more, the counts are those of the last survey, or of as much as the first one has covered.
+        If there is more, or there are many schedules, the counts are those of the last survey, or of as much as
+        the first one has covered.
         """
         if not fleet.complete:
             return {}
         survey = self.latest
-        if survey is None or survey.slices == 1:
+        if survey is None or (survey.slices == 1 and survey.schedules <= MAX_FRESH_SCHEDULES):
             fresh = self._new_survey()
             fresh.advance(db, fleet, now_ms)
             survey = fresh if fresh.position is None else self._main.current or fresh

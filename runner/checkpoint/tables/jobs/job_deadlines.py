@@ -7,10 +7,10 @@ or `schedules` could find the late ones without passing over the others.
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
-from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.tables.schema import IS_JOB, IS_REQUIRED, LISTENS_OF_JOB
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 
 MAX_COUNTED: Final = 1_000
 """Per task."""
@@ -20,7 +20,9 @@ _PUT: Final = (
     " VALUES (?, ?, ?, ?, ?, ?)"
 )
 _PASSED: Final = "FROM job_deadlines WHERE namespace = ? AND task = ? AND is_repeat = ? AND late_ms <= ?"
-_NEXT_IN_NAMESPACE: Final = "SELECT MIN(task) FROM job_deadlines WHERE namespace = ? AND task > ?"
+_FIRST_TASK: Final = "SELECT namespace, task FROM job_deadlines WHERE {} ORDER BY namespace, task LIMIT 1"
+_NEXT_IN_NAMESPACE: Final = _FIRST_TASK.format("namespace = ? AND task > ?")
+_NEXT_NAMESPACE: Final = _FIRST_TASK.format("namespace > ?")
 _RUN_OF_JOB: Final = "FROM runs WHERE runs.schedule_id = job_deadlines.schedule_id"
 _REWOUND_FROM: Final = (
     "MIN(from_ms, MAX(:to, COALESCE("
@@ -71,13 +73,22 @@ def rewind(db: sqlite3.Connection, to_ms: int) -> None:
     db.execute(_REWIND, {"to": to_ms})
 
 
-def tasks(db: sqlite3.Connection) -> Iterator[tuple[str, str]]:
-    """Yield the namespace and task of the unfinished required jobs, with one seek for each pair."""
-    namespace, next_namespace = "", "SELECT MIN(namespace) FROM job_deadlines WHERE namespace > ?"
-    while (namespace := db.execute(next_namespace, (namespace,)).fetchone()[0]) is not None:
-        task = ""
-        while (task := db.execute(_NEXT_IN_NAMESPACE, (namespace, task)).fetchone()[0]) is not None:
-            yield namespace, task
+def scan_overdue_tasks(now_ms: int) -> Sliced[list[tuple[str, str]]]:
+    """Return the namespace and task of the unfinished required jobs whose time has come, with a few seeks for each pair."""
+    db = yield
+    found, task, read = list[tuple[str, str]](), _next_task(db, "", ""), 0
+    while task is not None:
+        if any(passed(db, *task, now_ms, 1, is_repeat=each) for each in (False, True)):
+            found.append(task)
+        if (read := read + 1) % SLICE_ROWS == 0:
+            db = yield
+        task = _next_task(db, *task)
+    return found
+
+
+def _next_task(db: sqlite3.Connection, namespace: str, task: str) -> tuple[str, str] | None:
+    row: tuple[str, str] | None = db.execute(_NEXT_IN_NAMESPACE, (namespace, task)).fetchone()
+    return row or db.execute(_NEXT_NAMESPACE, (namespace,)).fetchone()
 
 
 def passed(

@@ -153,8 +153,7 @@ def scan_possibly_late_work(
         found += (PossiblyLateWork(namespace, schedule_id) for (namespace, _), schedule_id in batch)
         yield
     names = (yield from _scan_tasks_with_old_jobs(namespaces, now_ms)) if busy.is_done else set()
-    db = yield
-    names.update(job_deadlines.tasks(db))
+    names.update((yield from job_deadlines.scan_overdue_tasks(now_ms)))
     tasks = (PossiblyLateWork(namespace, f"{TASK_PREFIX}{task}") for namespace, task in sorted(names))
     return found + [each for each in tasks if namespaces is None or each.namespace in namespaces]
 

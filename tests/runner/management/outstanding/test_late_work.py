@@ -165,7 +165,7 @@ async def test_tracking_stored_jobs_ignores_finished_and_optional_ones():
     site.succeed((await site.post("/v1/jobs", JOB))["run_id"])
     await site.post("/v1/jobs", JOB | {"id": "optional", "required": False})
     site.live.commit(TrackJobs((site.row("job:j").schedule_id, site.row("job:optional").schedule_id, "none")))
-    assert list(job_deadlines.tasks(site.db)) == []
+    assert site.db.execute("SELECT * FROM job_deadlines").fetchall() == []
 
 
 @pytest.mark.parametrize("path", ["/v1/jobs", "/v1/apply"])

@@ -27,7 +27,7 @@ def copy_job(site):
         return text if isinstance(value, str) else text.encode()
 
     site.db.execute("BEGIN")
-    for table in ("stored", "schedules", "runs", "attempts", "outstanding", "outstanding_totals"):
+    for table in ("stored", "schedules", "runs", "attempts", "outstanding", "outstanding_totals", "job_deadlines"):
         columns = ", ".join(f'"{name}"' for _, name, *_ in site.db.execute(f"PRAGMA table_info({table})"))
         for row in site.db.execute(f"SELECT {columns} FROM {table}").fetchall():
             copies = ([copied(value, n) for value in row] for n in range(1, NAMESPACES))
@@ -56,3 +56,18 @@ async def test_status_metrics_and_pages_stay_within_the_budget_and_count_every_j
     assert sum(status["outstanding_counts"].values()) == (0 if settings else NAMESPACES)
     counts = re.findall(r'fencepost_condition\{condition="(?:outstanding|failing)".*\} (\S+)', metrics)
     assert (sum(map(float, counts)), len(counts)) == (NAMESPACES, MAX_LISTED + 1)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("waited_s", [0, 120], ids=["in time", "late"])
+async def test_a_waiting_required_job_in_each_namespace_stays_within_the_budget(waited_s):
+    site = PagedSite()
+    job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}, "required": True, "required_within_s": 60}
+    site.run_id = (await site.post("/v1/jobs", job))["run_id"]
+    copy_job(site)
+    site.clock.now_ms += waited_s * 1_000
+    with metering(site) as meter:
+        status = await site.get("/v1/status")
+        await ConditionMonitor(site.voter.management, site.live.epoch).check()
+    meter.assert_within_budget()
+    assert len(status["late"]) == (MAX_LISTED if waited_s else 0)

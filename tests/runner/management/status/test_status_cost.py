@@ -1,12 +1,18 @@
 """The status, the metrics and the console's first page cost nothing for a healthy schedule, and little for a busy one."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from fencepost.models.common import MAX_LISTED
+from fencepost.runner.management.api.status.probes import get_metrics, get_status
+from tests.runner.management.status.test_mass_failures import paged_cluster
+from tests.support.clock import simulate
 from tests.support.console import console
 from tests.support.large_site import DUE_MINUTE, large_site
+from tests.support.monitored import OPERATOR, serve
 from tests.support.required import DAY_MS
-from tests.support.step_meter import metering
+from tests.support.step_meter import metering, metering_tables
 
 
 async def costs_of_reads(healthy):
@@ -77,3 +83,27 @@ async def test_a_mass_failure_costs_the_list_of_skips_little(dependants, steps_p
     """The console's first page reads that list. Without dependants, no failure can lead to a skip."""
     few, many = await steps_to_list_skips(300, dependants), await steps_to_list_skips(1_300, dependants)
     assert (many - few) / 1_000 < steps_per_failure
+
+
+def steps_on_a_running_owner(healthy):
+    """Return the SQLite steps of a status and a scrape. Unlike a `Site`, a running owner surveys its schedules."""
+
+    async def measure():
+        async with paged_cluster(await large_site(healthy=healthy)) as (one, worker):
+            await serve(worker, 40)
+            for route, query in ((get_status, {}), (get_metrics, {"schedules": "0"})):
+                request = SimpleNamespace(method="GET", principal=OPERATOR, query=query)
+                with metering_tables(one.log.db) as meter:
+                    assert (await route(one.management, request)).status == 200
+                steps.append(meter.total.sql_steps)
+            assert one.runner.last_survey() is not None
+
+    steps = []
+    simulate(measure)
+    return steps
+
+
+@pytest.mark.parametrize("few", [2, 40, pytest.param(400, marks=pytest.mark.exhaustive)])
+def test_ten_times_as_many_healthy_schedules_cost_an_owner_at_most_twice_as_much(few):
+    for small, large in zip(steps_on_a_running_owner(few), steps_on_a_running_owner(10 * few), strict=True):
+        assert large <= 2 * small
