@@ -247,7 +247,7 @@ def test_an_incident_fits_in_100_words_and_names_one_command(incident):
 
 @pytest.mark.parametrize("settings", [{}, {"required": False}])
 @pytest.mark.parametrize("end", [Payouts.fails, Payouts.is_cut_off, Payouts.lose])
-def test_a_job_has_the_name_of_its_decision_in_status_and_pages(settings, end):
+def test_a_job_has_the_name_of_its_decision_in_status_and_its_conditions(settings, end):
     site = started_job(**settings)
     end(site)
     (decision,) = client(site.voter).read(api.decisions()).value

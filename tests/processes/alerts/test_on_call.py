@@ -108,7 +108,7 @@ def test_pages_and_their_commands(shop, tmp_path):
     cluster.start("worker2", options=("--tasks", "shop"))
     texts = (
         "shop/sync is blocked",
-        "shop/job:e (export). The latest run was interrupted",
+        "shop/export (1 job). The latest run was interrupted",
         "jobs of task refund in shop failed or expired",
     )
     pages = [page_with(each) for each in texts]

@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.tables.alerts.open_alerts import (
     scan_open_alerts,
 )
 from fencepost.runner.checkpoint.tables.jobs import job_deadlines
-from fencepost.runner.management.api.alerts.work_conditions import WorkReader
+from fencepost.runner.management.api.alerts.work_conditions import WorkReader, without_job_ids
 from fencepost.runner.management.api.alerts.work_tracker import WorkTracker
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.service import Management
@@ -116,7 +116,7 @@ class ConditionMonitor:
         began_s = self._management.clock.mono_s()
         unresolved = UnresolvedSearch(_READER)
         status = await self._reader.scan(scan_overview(self._management, _READER, sys.maxsize, unresolved=unresolved))
-        undecided, conditions = _undecided(self._management, status), find_conditions(status)
+        undecided, conditions = _undecided(self._management, status), find_conditions(without_job_ids(status))
         now_ms, finds_late_work = parse_ms(status.checked_at or status.now), status.clock in {None, "ok"}
         account = WorkAccount(self._management, _READER, now_ms, finds_late_work, SLICES_PER_PART, is_for_pages=True)
         work = WorkReader(account, status)

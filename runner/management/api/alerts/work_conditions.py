@@ -40,7 +40,7 @@ class WorkReader:
     def __init__(self, account: WorkAccount, status: StatusForm) -> None:
         self.account = account
         self.sections = {each.problems[0]: each for each in account.sections}
-        self._status = replace(status, contradicted=[])
+        self._status = replace(status, contradicted=[], unknown_required=[])
 
     def conditions(self, db: sqlite3.Connection, work: str, evidence: Mapping[str, object]) -> list[Condition]:
         """Return the conditions of a `work_id` that can page, given the evidence of each section's search."""
@@ -52,12 +52,27 @@ class WorkReader:
         status = self._status
         for name, section in self.sections.items():
             status = section.examine(db, status, Suspect(namespace, subject, evidence[name]))
+        status = without_job_ids(status)
         found = (each for name in _OF_WORK for each in find_of_type(name, status))
         return [_compact(_with_times(db, each, status)) for each in found if each.notify_after_s is not None]
 
     def of_unknown_runs(self, group: UnknownGroupForm) -> Condition:
         """Return the condition of required work with Unknown runs, for a group that the status has no room for."""
-        return _compact(Condition(TYPES[unconfirmed.NAME], unconfirmed.of_required_work(group, self._status)))
+        return _compact(
+            Condition(TYPES[unconfirmed.NAME], unconfirmed.of_required_work(replace(group, job_id=None), self._status))
+        )
+
+
+def without_job_ids(status: StatusForm) -> StatusForm:
+    """A page names a job by its task. Its ID is a caller's text, which may be private."""
+    lists = ("late", "unsuccessful_jobs", "unresolved_hosts", "unknown_required")
+    return replace(
+        status,
+        outstanding_groups=[
+            replace(each, latest=replace(each.latest, job_id=None)) for each in status.outstanding_groups
+        ],
+        **{name: [replace(each, job_id=None) for each in getattr(status, name)] for name in lists},
+    )
 
 
 def _with_times(db: sqlite3.Connection, condition: Condition, status: StatusForm) -> Condition:

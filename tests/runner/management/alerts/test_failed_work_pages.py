@@ -158,6 +158,7 @@ async def test_it_pages_once_and_under_its_former_key_while_a_rollback_is_possib
     await incident(site)
     key = f"{former if cluster_version == 12 else name}/{rest.format(run_id=site.run_id)}"
     assert await site.pages(cluster_version) == [(key, severity)]
+    assert "job:" not in site.texts[0], "a job's ID may be private"
     assert await site.pages(13) == []
 
 
@@ -183,7 +184,7 @@ async def test_a_restarted_owner_neither_advances_nor_adds_the_daily_wait(first)
     await site.post("/v1/jobs", {"namespace": "demo", "id": "other", "call": {"task": "mail"}, "required": False})
     assert await site.pages(13) == ([] if first else page)
     stored = site.db.execute("SELECT seen_ms FROM alert_members WHERE kind = 'daily_page'").fetchall()
-    assert stored == ([] if first else [(site.clock.now_ms,)]), "the page of the day before is deleted"
+    assert stored == [(site.clock.now_ms - (DAY_MS if first else 0),)], "a page deletes those of the day before"
 
 
 async def test_two_problems_of_one_task_that_begin_together_have_an_alert_each():

@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.tables import slices
 from fencepost.runner.checkpoint.tables.status import retrying
 from fencepost.runner.checkpoint.tables.status.failures import Failures
-from fencepost.runner.management.api.status import failing_work
+from fencepost.runner.management.api.status import work_account
 from fencepost.runner.schedule_spec import At, Retry
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
@@ -173,7 +173,7 @@ def test_a_schedule_is_listed_but_no_webhook(monkeypatch):
         assert await serve(worker, 1, failing(worker), http_status=503) == [{}]
         (found,) = status(one).conditions
         assert found.cause.startswith("1 run of demo/tick is being retried.")
-        monkeypatch.setattr(failing_work, "MAX_LISTED", 0)
+        monkeypatch.setattr(work_account, "MAX_LISTED", 0)
         assert names(one) == ["more_problems"]
 
     run(scenario)
@@ -191,8 +191,10 @@ def test_the_cost_is_flat_in_the_number_of_waiting_jobs(monkeypatch):
             await serve(worker, 1, failing(worker, retry_in_ms=3_600_000))
             form, later_ms = structs.replace(status(one), retrying=[]), one.clock.wall_ms() + retrying.FAILING_FOR_MS
             with counting(one.log.db) as cost:
-                failures = Failures(retried=slices.complete(one.log.db, retrying.scan_tasks(later_ms)))
-                search = failing_work.scan_failing_work(form, failures, OPERATOR, later_ms)
+                one.management.failures.found = Failures(
+                    retried=slices.complete(one.log.db, retrying.scan_tasks(later_ms))
+                )
+                search = work_account.WorkAccount(one.management, OPERATOR, later_ms, False).scan_first(form)
                 (found,) = slices.complete(one.log.db, search).retrying
             assert (found.count, found.has_more, found.keeps_failing) == (10, True, True)
             costs.append(cost)
