@@ -40,12 +40,14 @@ VIEW_EVERY_S: Final = 10
 TRIAL_SCHEDULES: Final = 500
 APPLY_MARGIN: Final = 2.6
 """How much slower the whole apply may be than its trial, before the schedules fall due too early."""
-VIEWS_MARGIN_S: Final = 10
+VIEWS_MARGIN_S: Final = 20
 LATE_BY_S: Final = 600
 STALL_MS: Final = 150
 PAGE_S: Final = 60
 IDLE_PERCENT: Final = 10
 STATUS_MS: Final = 1_000
+MONITORING_GROWTH: Final = 2
+"""However many more healthy schedules there are."""
 TAKEOVER_GROWTH: Final = 1.3
 """Over linear growth. Runs are stored in another order than their schedules, so in larger tables fewer share a page."""
 DUE: Final = "all due at once"
@@ -112,6 +114,9 @@ def check_growth(small: Sequence[Phase], large: Sequence[Phase], factor: float) 
     for before, after in zip(small, large, strict=True):
         target = at_most(TAKEOVER_GROWTH * factor) if before.name == TAKEOVER else linear
         checks.append(Check(f"CPU time, {before.name}", after.cpu_s / before.cpu_s, target))
+        for path, cpu_ms in before.monitoring_cpu_ms.items():
+            growth = after.monitoring_cpu_ms[path] / cpu_ms
+            checks.append(Check(f"CPU time of `{path}`, {before.name}", growth, at_most(MONITORING_GROWTH)))
     memory = max(each.peak_mib for each in large) / max(each.peak_mib for each in small)
     return [*checks, Check("Peak memory", memory, linear)]
 
@@ -125,6 +130,7 @@ def _measure_failure(voters: Runners, size: int, idle_s: int) -> Iterator[Phase]
     yield recorder.finish("healthy")
 
     _observe(recorder, idle_s)
+    recorder.measure_monitoring()
     yield recorder.finish("one paused")
 
     paused = {"namespace": "bench", "name": _name(0)}

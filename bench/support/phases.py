@@ -13,11 +13,14 @@ from typing import Final
 from bench.support import console
 from bench.support.canary import Canary
 from bench.support.figures import MS
+from bench.support.processes import Failed
 from bench.support.product import POLL_S
 from bench.support.runners import Runners
 from bench.support.stall import Stall
 
 VIEWS: Final = ("status", "/metrics", "console")
+MONITORING: Final = ("/v1/status", "/metrics?schedules=0")
+MONITORING_REQUESTS: Final = 200
 REQUEST_TIMEOUT_S: Final = 60
 CANARY_GRACE_S: Final = 10
 """How long the end of a phase waits for the canary's last runs, before they count as skipped."""
@@ -33,6 +36,7 @@ class Phase:
         stalls: the iterations that explain those two and any election, by a description.
         peak_mib: the highest resident memory of any voter so far.
         view_ms: the slowest request for each of `VIEWS`; inf if one failed.
+        monitoring_cpu_ms: the owner's CPU time for one request of each of `MONITORING`, if the phase measured that.
         idle_share: the busiest voter's share of a core while nothing changed, if the phase had such a time.
         page_s: the time from the start of the phase's problem until its first page; inf if none came.
     """
@@ -47,6 +51,7 @@ class Phase:
     canary_skips: int = 0
     peak_mib: float = 0.0
     view_ms: dict[str, float] = field(default_factory=dict)
+    monitoring_cpu_ms: dict[str, float] = field(default_factory=dict)
     idle_share: float | None = None
     page_s: float | None = None
 
@@ -88,6 +93,17 @@ class Recorder:
         )
         for view, duration_ms in zip(VIEWS, durations_ms, strict=True):
             self.phase.view_ms[view] = max(duration_ms, self.phase.view_ms.get(view, 0))
+
+    def measure_monitoring(self) -> None:
+        """Record the owner's CPU time per request. The requests follow each other, so that its other work adds little."""
+        owner = self.owner
+        for path in MONITORING:
+            before_s = self._voters.processes.cpu_s(owner)
+            for _ in range(MONITORING_REQUESTS):
+                if _time_request_ms(self._voters.ports[owner], path, self._voters.operator_headers) == math.inf:
+                    raise Failed(f"GET {path} failed")
+            used_s = self._voters.processes.cpu_s(owner) - before_s
+            self.phase.monitoring_cpu_ms[path] = MS * used_s / MONITORING_REQUESTS
 
     def measure_idle(self, seconds: float) -> None:
         """Send no request for `seconds`, and record the share of a core that the busiest voter uses."""

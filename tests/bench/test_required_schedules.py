@@ -47,6 +47,14 @@ def test_a_takeover_may_grow_somewhat_faster(cpu_s, is_missed):
     assert bool(missed(check_growth([small], [large], 10))) is is_missed
 
 
+@pytest.mark.parametrize(("cpu_ms", "is_missed"), [(8, False), (8.1, True)])
+def test_monitoring_may_cost_only_twice_as_much(cpu_ms, is_missed):
+    small, large = (
+        Phase("healthy", cpu_s=1, peak_mib=1, monitoring_cpu_ms={"/v1/status": each}) for each in (4, cpu_ms)
+    )
+    assert bool(missed(check_growth([small], [large], 10))) is is_missed
+
+
 def test_a_page_about_another_problem_does_not_count(tmp_path):
     log = tmp_path / "pages"
     log.write_text("100.5 Warning: Namespace bench is overloaded.\n")

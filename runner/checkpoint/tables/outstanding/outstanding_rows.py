@@ -147,7 +147,7 @@ class WorkScan:
         span = self._spans.pop()
         rows = db.execute(_WORK_AFTER.format(aggregate), (*span, slices.INDEX_SLICE_ROWS)).fetchall()
         if len(rows) == slices.INDEX_SLICE_ROWS:
-            self._spans.append((*rows[-1][:2], span[2]))
+            self._spans.append((rows[-1][0], rows[-1][1], span[2]))
         return rows
 
 

@@ -116,7 +116,8 @@ class ConditionMonitor:
         began_s = self._management.clock.mono_s()
         unresolved = UnresolvedSearch(_READER)
         status = await self._reader.scan(scan_overview(self._management, _READER, sys.maxsize, unresolved=unresolved))
-        undecided, conditions = _undecided(self._management, status), find_conditions(without_job_ids(status))
+        status = without_job_ids(status, "unresolved_hosts", "unknown_required")
+        undecided, conditions = _undecided(self._management, status), find_conditions(status)
         now_ms, finds_late_work = parse_ms(status.checked_at or status.now), status.clock in {None, "ok"}
         account = WorkAccount(self._management, _READER, now_ms, finds_late_work, SLICES_PER_PART, is_for_pages=True)
         work = WorkReader(account, status)

@@ -40,7 +40,7 @@ class WorkReader:
     def __init__(self, account: WorkAccount, status: StatusForm) -> None:
         self.account = account
         self.sections = {each.problems[0]: each for each in account.sections}
-        self._status = replace(status, contradicted=[], unknown_required=[])
+        self._status = replace(status, contradicted=[])
 
     def conditions(self, db: sqlite3.Connection, work: str, evidence: Mapping[str, object]) -> list[Condition]:
         """Return the conditions of a `work_id` that can page, given the evidence of each section's search."""
@@ -52,7 +52,8 @@ class WorkReader:
         status = self._status
         for name, section in self.sections.items():
             status = section.examine(db, status, Suspect(namespace, subject, evidence[name]))
-        status = without_job_ids(status)
+        groups = [replace(each, latest=replace(each.latest, job_id=None)) for each in status.outstanding_groups]
+        status = without_job_ids(replace(status, outstanding_groups=groups), "late", "unsuccessful_jobs")
         found = (each for name in _OF_WORK for each in find_of_type(name, status))
         return [_compact(_with_times(db, each, status)) for each in found if each.notify_after_s is not None]
 
@@ -63,16 +64,9 @@ class WorkReader:
         )
 
 
-def without_job_ids(status: StatusForm) -> StatusForm:
+def without_job_ids(status: StatusForm, *lists: str) -> StatusForm:
     """A page names a job by its task. Its ID is a caller's text, which may be private."""
-    lists = ("late", "unsuccessful_jobs", "unresolved_hosts", "unknown_required")
-    return replace(
-        status,
-        outstanding_groups=[
-            replace(each, latest=replace(each.latest, job_id=None)) for each in status.outstanding_groups
-        ],
-        **{name: [replace(each, job_id=None) for each in getattr(status, name)] for name in lists},
-    )
+    return replace(status, **{name: [replace(each, job_id=None) for each in getattr(status, name)] for name in lists})
 
 
 def _with_times(db: sqlite3.Connection, condition: Condition, status: StatusForm) -> Condition:

@@ -145,7 +145,8 @@ class WorkAccount:
         """Count the jobs of the tasks that a full section leaves out, and name the lists that lack some."""
         if "unsuccessful_jobs" not in status.truncated:
             return status
-        listed = {f"{each.namespace}/{each.task}" for each in (*status.unsuccessful_jobs, *status.retrying)}
+        listed = {f"{each.namespace}/{each.task}" for each in status.unsuccessful_jobs}
+        listed.update(f"{each.namespace}/{each.task}" for each in status.retrying)
         failures, number, cut = self._failures, 0, set[str]()
         for key in failures.jobs.keys() | failures.retried.keys():
             if key not in listed and may_access(self.principal, key.partition("/")[0]):
