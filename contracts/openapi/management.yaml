@@ -8201,6 +8201,7 @@ components:
       - worker
       - is_by_default
       - has_reminders
+      - job_id
       properties:
         namespace:
           type: string
@@ -8263,6 +8264,11 @@ components:
         has_reminders:
           description: false if the work is required only by default, and has no `once`.
           type: boolean
+        job_id:
+          description: of `run_id`; null for a schedule.
+          type:
+          - string
+          - 'null'
     LatestRunForm:
       description: The latest unsuccessful run of a schedule or task.
       type: object
@@ -13125,6 +13131,7 @@ components:
       - group_names
       - is_by_default
       - has_reminders
+      - job_id
       properties:
         namespace:
           type: string
@@ -13161,6 +13168,11 @@ components:
         has_reminders:
           description: false if the work is required only by default, and has no `once`.
           type: boolean
+        job_id:
+          description: of `run_id`; null for a schedule.
+          type:
+          - string
+          - 'null'
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
@@ -13196,6 +13208,7 @@ components:
       - blocked_schedules
       - blocked_groups
       - group_names
+      - job_id
       properties:
         host:
           type:
@@ -13253,6 +13266,11 @@ components:
           type: array
           items:
             type: string
+        job_id:
+          description: of `run_id`; null for a schedule.
+          type:
+          - string
+          - 'null'
     UnsuccessfulJobsForm:
       description: The one-off jobs of a task that had one outcome in the last 24 hours and were not rerun, and
         the latest of them.

@@ -40,20 +40,19 @@ def status(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> Page:
     footer = ["", *_workers_section(view), "", f"Recorded runs: {runs or 'none'}.", _describe_backup(view)]
     summary, *problems = headline(view, decisions)
     voters: list[Part] = ["", _voters_table(view)]
-    is_brief = bool(decisions) or _has_problem(view)
-    # A terminal mentions voters only if they bear on a problem, or a healthy cluster has several.
+    in_full = [*voters, *footer, _describe_reporter(view)]
     are_voters_well = view.owner is not None and health.quorum(view).available == len(view.voters)
-    shows_voters = not (are_voters_well and (is_brief or len(view.voters) == 1))
-    if is_brief:
-        rest = list(_summarize_workers(view))
+    is_single_server = are_voters_well and len(view.voters) == 1  # its user need not know of voters and owners
+    if decisions or _has_problem(view):
+        rest = [*([] if are_voters_well else voters), *_summarize_workers(view)]
+    elif is_single_server:
+        rest = [*footer, f"Running with cluster version {view.cluster_version}, tzdata {view.tzdata}."]
     else:
-        rest = [*footer, _describe_reporter(view) if shows_voters else f"Cluster version: {view.cluster_version}."]
+        rest = in_full
     return [
-        ByDestination(terminal=[summary] if shows_voters else [], pipe=[summary]),
+        ByDestination(terminal=[] if is_single_server else [summary], pipe=[summary]),
         *problems,
-        ByDestination(
-            terminal=[*voters, *rest] if shows_voters else rest, pipe=[*voters, *footer, _describe_reporter(view)]
-        ),
+        ByDestination(terminal=rest, pipe=in_full),
     ]
 
 
