@@ -7,7 +7,7 @@ each section is full. The condition monitor examines all of them (`work_tracker.
 
 import sqlite3
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
@@ -111,7 +111,8 @@ class WorkAccount:
         """Add the first `MAX_LISTED` schedules and tasks of each section, and the totals."""
         for section in self.sections:
             status = yield from _scan_section(section, status)
-        status = yield from self._scan_retried_schedules(self._with_unlisted_jobs(status))
+        status = yield from self._scan_unlisted_jobs(status)
+        status = yield from self._scan_retried_schedules(status)
         return replace(
             status,
             late=sorted(status.late, key=lambda each: (each.schedule_id is None, each.namespace, each.name)),
@@ -141,17 +142,20 @@ class WorkAccount:
         retried = retrying_form(db, self.principal, group, keeps_failing=found.keeps_failing)
         return _extend(_extend(status, "unsuccessful_jobs", *jobs), "retrying", retried)
 
-    def _with_unlisted_jobs(self, status: StatusForm) -> StatusForm:
+    def _scan_unlisted_jobs(self, status: StatusForm) -> Sliced[StatusForm]:
         """Count the jobs of the tasks that a full section leaves out, and name the lists that lack some."""
         if "unsuccessful_jobs" not in status.truncated:
             return status
         listed = {f"{each.namespace}/{each.task}" for each in status.unsuccessful_jobs}
         listed.update(f"{each.namespace}/{each.task}" for each in status.retrying)
         failures, number, cut = self._failures, 0, set[str]()
-        for key in failures.jobs.keys() | failures.retried.keys():
-            if key not in listed and may_access(self.principal, key.partition("/")[0]):
-                number += sum(each.number for each in failures.jobs.get(key, ()) if not each.is_outstanding)
-                cut.update(["mass_failures"] * (key in failures.tasks), ["retrying"] * (key in failures.retried))
+        lists: dict[str, Container[str]] = {"mass_failures": failures.tasks, "retrying": failures.retried}
+        for keys in slices.batches(failures.jobs.keys() | failures.retried.keys()):
+            yield
+            for key in keys:
+                if key not in listed and may_access(self.principal, key.partition("/")[0]):
+                    number += sum(each.number for each in failures.jobs.get(key, ()) if not each.is_outstanding)
+                    cut.update(name for name, tasks in lists.items() if key in tasks)
         return replace(status, unlisted_jobs=number, truncated=[*status.truncated, *cut])
 
     def _scan_retried_schedules(self, status: StatusForm) -> Sliced[StatusForm]:
