@@ -16,6 +16,7 @@ from bench.support.processes import Processes
 from bench.support.table import print_line
 
 NAMES: Final = ("procrastinate", "dbos")
+SERVERS: Final = ("postgres", "standby")
 LOW_CONCURRENCY: Final = 5
 PRIMING_JOBS: Final = 1_000
 DBOS_PROCESSES: Final = (1, 2)
@@ -78,6 +79,7 @@ class ReplicatedPeers:
                 workers=self._procrastinate.processes,
                 worker_cpu_s=self._procrastinate.processes.total_cpu_s,
                 total_cpu_s=partial(self._cpu_s_with, self._procrastinate.processes),
+                cpu_s_by_pid=partial(self._cpu_s_by_pid_with, self._procrastinate.processes),
                 delays=self._database.delays,
                 last_result_s=partial(self._last_result_s, PROCRASTINATE_RESULTS),
                 analyze=partial(self._database.query, "ANALYZE procrastinate_jobs"),
@@ -112,6 +114,7 @@ class ReplicatedPeers:
                 workers=workers,
                 worker_cpu_s=workers.total_cpu_s,
                 total_cpu_s=partial(self._cpu_s_with, workers),
+                cpu_s_by_pid=partial(self._cpu_s_by_pid_with, workers),
                 delays=self._database.delays,
                 last_result_s=partial(self._last_result_s, DBOS_RESULTS),
                 analyze=partial(self._database.query, "ANALYZE dbos.workflow_status"),
@@ -121,7 +124,10 @@ class ReplicatedPeers:
         self._database.query("DROP SCHEMA dbos CASCADE")
 
     def _cpu_s_with(self, workers: Processes) -> float:
-        return workers.total_cpu_s() + sum(map(self._database.processes.cpu_s, ("postgres", "standby")))
+        return workers.total_cpu_s() + sum(map(self._database.processes.cpu_s, SERVERS))
+
+    def _cpu_s_by_pid_with(self, workers: Processes) -> dict[int, float]:
+        return workers.cpu_s_by_pid() | self._database.processes.cpu_s_by_pid(*SERVERS)
 
     def _client(self, name: str) -> clients.Program:
         return clients.Program(self._python, f"bench.peers.{name}_client", self._database.conninfo)
@@ -151,5 +157,5 @@ def running(folder: Path, names: Collection[str]) -> Iterator[ReplicatedPeers | 
     folder.parent.chmod(0o711)  # the postgres user must reach its data directory
     with postgres.running(folder, postgres.ReplicatedPostgres) as database:
         peers = ReplicatedPeers(database, python)
-        database.delays.check_disks(["postgres", "standby"])
+        database.delays.check_disks(SERVERS)
         yield peers

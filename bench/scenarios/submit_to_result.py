@@ -112,6 +112,7 @@ def running_fencepost(
             workers=voters.processes,
             worker_cpu_s=partial(voters.processes.cpu_s, "worker"),
             total_cpu_s=lambda: sum(map(voters.processes.cpu_s, ("worker", *voters.ports))),
+            cpu_s_by_pid=partial(voters.processes.cpu_s_by_pid, "worker", *voters.ports),
             delays=voters.delays,
             last_result_s=product.last_result_s,
             own_figures=lambda: {

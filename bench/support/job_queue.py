@@ -1,7 +1,7 @@
 """Times jobs from the first submission to the last recorded result. Fencepost and its peers share this procedure."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from statistics import median
 from typing import Final, NamedTuple
 
@@ -22,6 +22,8 @@ CLOCK_ERROR_S: Final = 0.01
 RATE: Final = "Jobs/s, submission to result"
 LATENCY: Final = "Median call, ms"
 WORKER_CPU: Final = "Workers' CPU per job, µs"
+TOTAL_CPU: Final = "Servers' and workers' CPU per job, µs"
+BUSIEST_CPU: Final = "Busiest process's CPU per job, µs"
 
 
 class JobQueue(NamedTuple):
@@ -29,6 +31,7 @@ class JobQueue(NamedTuple):
 
     Attributes:
         total_cpu_s: of the workers and the servers, without the proxy that adds the network's delay.
+        cpu_s_by_pid: the same for each of their processes.
         last_result_s: given a number of jobs, returns the stored Unix time of the last result, or None until that
             many have succeeded.
         analyze: updates the query planner's statistics, which were gathered on empty tables.
@@ -39,6 +42,7 @@ class JobQueue(NamedTuple):
     workers: Processes
     worker_cpu_s: Callable[[], float]
     total_cpu_s: Callable[[], float]
+    cpu_s_by_pid: Callable[[], Mapping[int, float]]
     delays: Delays
     last_result_s: Callable[[int], float | None]
     analyze: Callable[[], object] = lambda: None
@@ -50,7 +54,7 @@ def measure(queue: JobQueue, submission: clients.Submission, condition: Conditio
     jobs = submission.jobs
     effects = Effects(queue.workers.folder)
     time.sleep(SETTLE_S)
-    cpu_before_s = queue.worker_cpu_s()
+    worker_before_s, total_before_s, each_before_s = queue.worker_cpu_s(), queue.total_cpu_s(), queue.cpu_s_by_pid()
     with queue.delays.applied(condition), clients.submitting(queue.client, submission) as submitted:
         queue.workers.wait_for(
             "the first jobs", lambda: submitted.done() or effects.count() > EARLY_SHARE * jobs, TIMEOUT_S
@@ -65,11 +69,14 @@ def measure(queue: JobQueue, submission: clients.Submission, condition: Conditio
     effects.check_each_ran_once(jobs)
     if finished_s < effects.last_s() - CLOCK_ERROR_S:
         raise Failed("the stored time of the last result is before the last job ran, which would overstate the rate")
+    busiest_s = max(used_s - each_before_s.get(pid, 0) for pid, used_s in queue.cpu_s_by_pid().items())
     figures = {
         RATE: jobs / (finished_s - timing.started_s),
         "Until all were submitted, ms": MS * timing.elapsed_s,
         LATENCY: MS * median(timing.calls_s),
-        WORKER_CPU: 1e6 * (queue.worker_cpu_s() - cpu_before_s) / jobs,
+        WORKER_CPU: 1e6 * (queue.worker_cpu_s() - worker_before_s) / jobs,
+        TOTAL_CPU: 1e6 * (queue.total_cpu_s() - total_before_s) / jobs,
+        BUSIEST_CPU: 1e6 * busiest_s / jobs,
         **queue.own_figures(),
     }
     return {title: round(figure, 1) for title, figure in figures.items()}

@@ -99,6 +99,17 @@ class Processes:
     def total_cpu_s(self) -> float:
         return sum(map(self.cpu_s, self._running))
 
+    def cpu_s_by_pid(self, *names: str) -> dict[int, float]:
+        """Return the CPU time of each live process by itself: the named ones, or else all, and their descendants."""
+        found = {}
+        pids = [self._running[name].pid for name in names or self._running]
+        while pids:
+            pid = pids.pop()
+            with suppress(OSError):  # it has exited
+                found[pid], _ = _own_and_reaped_cpu_s(pid)
+                pids += _children(pid)
+        return found
+
     def written_bytes(self, name: str) -> int:
         """Return the bytes that a process has passed to `write` and `pwrite`. Python's sockets use neither."""
         counters = Path(f"/proc/{self._running[name].pid}/io").read_text(encoding="ascii")
@@ -146,8 +157,13 @@ def _cpu_s(pid: int) -> float:
     for child in _children(pid):
         with suppress(OSError):  # it has exited, so its parent accounts for it
             descendants_s += _cpu_s(child)
+    return descendants_s + sum(_own_and_reaped_cpu_s(pid))
+
+
+def _own_and_reaped_cpu_s(pid: int) -> tuple[float, float]:
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-    return descendants_s + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    user, system, reaped_user, reaped_system = (int(ticks) / os.sysconf("SC_CLK_TCK") for ticks in fields[11:15])
+    return user + system, reaped_user + reaped_system
 
 
 def _live_cpu_s(pid: int) -> float:
