@@ -27,6 +27,7 @@ from bench.scenarios import (
     each_second,
     election,
     failover,
+    features,
     filtered_lists,
     footprint,
     groups,
@@ -130,6 +131,7 @@ OPTIONAL_SCENARIOS = (
     "once-cost",
     "apply-cost",
     "test-client",
+    "features",
     "cli-start",
     "listing",
     "dry-run",
@@ -225,6 +227,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
     parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
+    parser.add_argument("--items", type=int, default=200, help="features: the smaller size, at least 10")
     parser.add_argument("--monthly", type=int, default=10_000, help="once-cost: number of schedules")
     parser.add_argument("--applied", type=int, nargs="+", default=[1_000, 10_000], help="apply-cost: sizes")
     parser.add_argument("--per", nargs="+", choices=apply_cost.PERIODS, default=["month"], help="apply-cost: periods")
@@ -407,6 +410,9 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
         if {name, "scaling"} & set(options.scenarios):
             print_line(f"\n## {name}: median (min-max) of {rounds} rounds\n")
             runs[name]()
+    if "features" in options.scenarios:
+        print_line("\n## Growth of each feature's CPU time, ms")
+        features.run(folder, options.items)
     if "million-jobs" in options.scenarios:
         print_line("\n## Loading delayed jobs beside a one-second schedule\n")
         stored_jobs.run_large_load(folder, options.delayed)

@@ -39,6 +39,7 @@ class Setup(NamedTuple):
     Attributes:
         workers: the number of worker credentials.
         with_canary: add one more, for `CANARY_POOL`.
+        pools: those that the workers serve, apart from the canary's.
         rate_limit: the operator's changes per second.
         probe: a module that wraps each voter, and writes its measurements to `Runners.probe_path`.
         delayed: put every disk and link under `Runners.delays`.
@@ -51,6 +52,7 @@ class Setup(NamedTuple):
     rate_limit: int | None = None
     probe: str | None = None
     delayed: bool = False
+    pools: tuple[str, ...] = ("default",)
 
 
 DEFAULT_SETUP: Final = Setup()
@@ -180,6 +182,7 @@ def _edit_voter_config(text: str, setup: Setup) -> str:
     if setup.with_canary:
         before, _, after = text.rpartition('pools = ["default"]')  # the last worker's
         text = f'{before}pools = ["{CANARY_POOL}"]{after}'
+    text = text.replace('pools = ["default"]', f"pools = {json.dumps(setup.pools)}")
     if setup.rate_limit is not None:
         text = text.replace('role = "operator"', f'role = "operator"\nrate_limit = {setup.rate_limit}')
     if setup.delayed:
