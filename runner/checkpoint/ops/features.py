@@ -233,6 +233,8 @@ class Feature(Enum):
     """The result of submitting or cancelling a webhook job does not count `no_connection` as a possible delivery."""
     ORDERED_ARGUMENTS = 13
     """The dictionaries in a task's arguments keep their order, and an edit of only that order is stored."""
+    COMPACT_SPECS = 13
+    """A schedule's row omits the settings that have their defaults."""
     OPEN_PAUSES = 13
     """A schedule stores when a person paused it without an end, and a `disable` reports the end that it replaced."""
     REQUIRED_BY_TASK = 13

@@ -10,6 +10,7 @@ from tests.explore.simulate.occurrences import OccurrenceChecker
 from tests.explore.simulate.overlaps import OverlapChecker
 from tests.explore.simulate.rules import AttemptRules
 from tests.promises import ENDED, ENDED_RUN
+from tests.support.stored_defaults import STORED_DEFAULTS
 
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
@@ -117,7 +118,7 @@ class Rows:
         """Store a schedule's row, check that its watermark has not moved back, and notify the other checkers."""
         before = self.schedules.get(schedule_id)
         if row:
-            row["spec"] = json.loads(row["spec"] or b"{}")
+            row["spec"] = STORED_DEFAULTS | json.loads(row["spec"] or b"{}")
             self.schedules[schedule_id] = row
             self.overlaps.defined(row)
             self.dependencies.defined(before, row, self.head["now_ms"])

@@ -188,7 +188,7 @@ def store_order(commit: Commit, db: sqlite3.Connection, schedule_id: str, target
 
 
 def _encode(commit: Commit, spec: ScheduleSpec) -> bytes:
-    return encode_spec(spec, ordered=commit.has(Feature.ORDERED_ARGUMENTS))
+    return encode_spec(spec, ordered=commit.has(Feature.ORDERED_ARGUMENTS), compact=commit.has(Feature.COMPACT_SPECS))
 
 
 def put_required_defaults(commit: Commit, defaults: Mapping[str, bool]) -> None:
