@@ -31,7 +31,7 @@ from fencepost.runner.checkpoint.tables.runs.claimable import (
 )
 from fencepost.runner.checkpoint.tables.runs.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.runs.set_aside import SetAside
-from fencepost.runner.checkpoint.tables.runs.throttles import Throttles
+from fencepost.runner.checkpoint.tables.runs.throttles import Room, Throttles
 from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
 from fencepost.runner.checkpoint.tables.schedules.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
@@ -265,7 +265,8 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     # Claims of notifications precede the reports.
     finishing = finishing_attempts(query.successes, by_worker) if workers.first and not notifying else {}
     throttles, can_claim = _refresh_queues(db, query), bool(workers.first or notifying)
-    pools, rate_opens_ms = _read_pools(db, memory, finishing.values(), throttles) if can_claim else ({}, None)
+    rates = {name: throttles.of_pool(name) for name, each in throttles.by_pool.items() if each.rate}
+    pools = _read_pools(db, memory, finishing.values(), rates) if can_claim else {}
     planned = query.scopes.read(db, query.now_ms) if workers.first else frozenset()
     running = representative_attempts(by_worker, finishing, query.contact_of)
     demand = cache(partial(slot_demand, planned, running, query.contact_of)) if len(planned) > 1 else _no_competition
@@ -313,7 +314,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         deadlines_ms=_excuse_waits(db, query, memory, head),
         expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
         throttles=throttles.by_pool,
-        rate_opens_ms=rate_opens_ms,
+        rate_opens_ms=min((each.opens_ms for each in rates.values() if each.opens_ms is not None), default=None),
         forget_permits=query.rate_clock.forgetting(db, head, throttles.by_pool),
     )
 
@@ -327,13 +328,11 @@ def _refresh_queues(db: sqlite3.Connection, query: TurnQuery) -> Throttles:
 
 
 def _read_pools(
-    db: sqlite3.Connection, memory: CheckpointCache, finishing: Collection[Attempt], throttles: Throttles
-) -> tuple[dict[str, Pool], int | None]:
-    """Return the values of `TurnView.pools` and `TurnView.rate_opens_ms`."""
+    db: sqlite3.Connection, memory: CheckpointCache, finishing: Collection[Attempt], rates: Mapping[str, Room]
+) -> dict[str, Pool]:
+    """Return the value of `TurnView.pools`."""
     pools = pools_without(finishing, memory.pools(db)) if finishing else memory.pools(db)
-    rooms = {name: throttles.of_pool(name) for name, each in throttles.by_pool.items() if each.rate}
-    pools.update((name, replace(pools[name], permits=room.free)) for name, room in rooms.items())
-    return pools, min((room.opens_ms for room in rooms.values() if room.opens_ms is not None), default=None)
+    return pools | {name: replace(pools[name], permits=room.free) for name, room in rates.items()}
 
 
 def _planning_rows(db: sqlite3.Connection, rows: Iterable[Schedule]) -> dict[str, Schedule]:

@@ -38,6 +38,14 @@ def test_the_rates_of_a_pool_file_are_enforced_on_virtual_time(client, started, 
     assert started == [("a", 0), ("b", 0), ("a", 10), ("a", 60)]
 
 
+def test_wait_skips_to_the_time_at_which_the_rate_of_a_pool_allows_the_job(client, started):
+    client.apply({"pools": [{"name": "hooks", "rate": "2/s"}]})
+    calls = {f"j{n}": fencepost.NewJob("groups.notify", {"group": ""}) for n in range(5)}
+    jobs = client.submit_many(calls, namespace="shop", pool="hooks")
+    assert {job.wait().state for job in jobs.values()} == {"Succeeded"}
+    assert [second for _, second in started] == [0, 0, 1, 1, 2]
+
+
 def test_a_job_and_its_run_show_the_group_and_the_limit_that_it_waits_for(client):
     client.apply({"pools": [POOL]})
     options = {"args": {"group": "a"}, "namespace": "shop", "pool": "hooks"}
