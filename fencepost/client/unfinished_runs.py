@@ -2,8 +2,6 @@
 
 from collections.abc import Iterator
 
-from msgspec import UNSET
-
 from fencepost.client.formatting import plural
 from fencepost.models.definitions import PrunedSchedule
 from fencepost.models.schedules import ScheduleDeleted, ScheduleSwitched
@@ -11,11 +9,7 @@ from fencepost.models.schedules import ScheduleDeleted, ScheduleSwitched
 
 def describe_unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDeleted | PrunedSchedule) -> Iterator[str]:
     """Yield warnings about the runs that a pause or deletion does not stop, with the commands that do."""
-    cancel, pending = f"fencepost cancel --schedule {name}", result.pending_runs
-    if pending is UNSET:  # the cluster is not yet at version 3
-        if result.open_runs:
-            yield f"{plural(result.open_runs, 'unfinished run')} can still start or continue; to stop: {cancel}"
-        return
+    cancel, pending = f"fencepost cancel --schedule {name}", result.pending_runs or 0
     pause = result if isinstance(result, ScheduleSwitched) else None
     held = not isinstance(result, ScheduleDeleted) and result.held is True
     if pending and held:

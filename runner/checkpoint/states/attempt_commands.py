@@ -292,9 +292,6 @@ class Reason(IdentityEnum):
     MAY_OVERLAP = "may_overlap"
 
 
-ENDPOINT_REASONS: Final = (Reason.ENDPOINT_OFF, Reason.CIRCUIT_OPEN, Reason.ENDPOINT_FULL)
-
-
 class Moved(Struct, frozen=True, gc=False):
     """The command took effect; `again` if it was a repetition."""
 

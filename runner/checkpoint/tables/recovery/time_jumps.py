@@ -58,11 +58,6 @@ def record(db: sqlite3.Connection, from_ms: int, to_ms: int) -> None:
     db.execute(_TRIM, (MAX_JUMPS,))
 
 
-def has_rewind_to(db: sqlite3.Connection, at_ms: int) -> bool:
-    """Return whether a rewind ended at exactly this time."""
-    return db.execute("SELECT 1 FROM time_jumps WHERE to_ms = ? AND to_ms < from_ms", (at_ms,)).fetchone() is not None
-
-
 def latest_rewound_ms(db: sqlite3.Connection, until_ms: int) -> int:
     """Return the latest time up to `until_ms` from which the cluster was rewound, or 0."""
     query = "SELECT IFNULL(MAX(from_ms), 0) FROM time_jumps WHERE from_ms <= ? AND to_ms < from_ms"

@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.states.evidence import MAX_EVIDENCE_CHARS
 from fencepost.worker.protocol import AnyReport
 from tests.support import pairs
 
+ENDPOINT_REASONS = (Reason.ENDPOINT_OFF, Reason.CIRCUIT_OPEN, Reason.ENDPOINT_FULL)
 CLAIMS = [
     (Reason.RUN_NOT_PENDING, Facts(run_state=RunState.ACTIVE), pairs.claim()),
     (Reason.ATTEMPT_OPEN, Facts(attempt_open=True), pairs.claim()),
@@ -20,7 +21,7 @@ CLAIMS = [
     (Reason.WINDOW_PASSED, Facts(expires_ms=pairs.NOW_MS), pairs.claim()),
     (Reason.SLOT_HELD, Facts(slot_free_or_own=False), pairs.claim()),
     (Reason.POOL_FULL, Facts(capacity_free=False), pairs.claim()),
-    *((reason, Facts(endpoint=reason), pairs.claim()) for reason in words.ENDPOINT_REASONS),
+    *((reason, Facts(endpoint=reason), pairs.claim()) for reason in ENDPOINT_REASONS),
     (Reason.AUTHORITY_DIFFERS, Facts(), pairs.claim(authorities=frozenset({"gpu"}))),
     (Reason.AUTHORITY_DIFFERS, Facts(), pairs.claim(namespaces=frozenset({"other"}))),
     (Reason.SCHEDULE_HELD, Facts(schedule_held=True), pairs.claim()),
