@@ -2,6 +2,7 @@
 
 import os
 import sys
+import tempfile
 from pathlib import Path
 
 
@@ -14,6 +15,19 @@ def sync_folder(folder: Path) -> None:
     """Make a directory's entries durable. Windows cannot open a directory."""
     if sys.platform != "win32":
         _sync(folder, os.O_RDONLY)
+
+
+def replace_private_file(path: Path, content: bytes) -> None:
+    """Atomically replace a file with a synced one of mode 0600. Its directory entry is not synced."""
+    descriptor, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(descriptor)
+        Path(draft).replace(path)
+    finally:
+        Path(draft).unlink(missing_ok=True)
 
 
 def _sync(path: Path, flags: int) -> None:

@@ -4,8 +4,6 @@ Learned addresses are kept in the data directory, because the configuration may 
 it is lost, damaged or unwritable, they are learned again.
 """
 
-import os
-import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -17,7 +15,7 @@ import msgspec
 from fencepost.cluster.membership.addresses import AddressBook, Announcement
 from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.config.secret_source import SecretSource
-from fencepost.fsync import sync_folder
+from fencepost.fsync import replace_private_file, sync_folder
 from fencepost.log import get_logger
 from fencepost.worker.admission.addresses import UrlOrder, may_learn
 
@@ -86,15 +84,7 @@ def _read[T](data_dir: Path, form: type[T]) -> T | None:
 def _write(data_dir: Path, content: object) -> None:
     """Replace the file atomically and durably, or log why not. Workers may share the directory."""
     try:
-        descriptor, draft = tempfile.mkstemp(prefix=f".{FILE_NAME}.", dir=data_dir)
-        try:
-            with os.fdopen(descriptor, "wb") as file:
-                file.write(msgspec.json.format(msgspec.json.encode(content)) + b"\n")
-                file.flush()
-                os.fsync(descriptor)
-            Path(draft).replace(data_dir / FILE_NAME)
-        finally:
-            Path(draft).unlink(missing_ok=True)
+        replace_private_file(data_dir / FILE_NAME, msgspec.json.format(msgspec.json.encode(content)) + b"\n")
         sync_folder(data_dir)
     except OSError as error:
         _log.warning("learned addresses not saved", file=str(data_dir / FILE_NAME), why=error.strerror)

@@ -17,7 +17,7 @@ def describe_tls_error(error: BaseException, *, cluster_ca: bool = True) -> str 
     """
     if isinstance(error, aiohttp.ServerDisconnectedError | ConnectionResetError) or _is_reset(error):
         return "it closed the connection without responding: if it is running, see its log"
-    ssl_errors = [each for each in _causes(error) if isinstance(each, ssl.SSLError)]
+    ssl_errors = [each for each in cause_chain(error) if isinstance(each, ssl.SSLError)]
     if not ssl_errors:
         return None
     return describe_ssl_error(ssl_errors[-1], cluster_ca=cluster_ca)  # the earlier ones are library wrappers
@@ -28,7 +28,7 @@ def _is_reset(error: BaseException) -> bool:
     return isinstance(error, aiohttp.ClientOSError) and error.errno in {errno.ECONNRESET, errno.EPIPE}
 
 
-def _causes(error: BaseException | None) -> Iterator[BaseException]:
+def cause_chain(error: BaseException | None) -> Iterator[BaseException]:
     """Yield the exception itself, then its chain of explicit causes."""
     while error is not None:
         yield error

@@ -1,11 +1,10 @@
 """A worker's certificate file, renewed by the voters."""
 
-import os
-import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
+from fencepost.fsync import replace_private_file
 from fencepost.log import get_logger
 from fencepost.tls.contexts import TlsContexts
 from fencepost.tls.renewal import Renewal
@@ -41,16 +40,7 @@ def install_worker_certificate(
 def save_certificate(path: Path, content: bytes) -> bool:
     """Atomically replace the certificate file. On failure, log it and return False; the certificate then lasts until exit."""
     try:
-        file, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mode 0600
-        try:
-            with os.fdopen(file, "wb") as stream:
-                stream.write(content)
-                stream.flush()
-                os.fsync(file)
-            Path(draft).rename(path)
-        except OSError:
-            Path(draft).unlink(missing_ok=True)
-            raise
+        replace_private_file(path, content)
     except OSError as error:
         todo = "each start will renew the old certificate again; make the directory writable to keep the new one"
         _log.warning("certificate not written", file=str(path), why=error.strerror, todo=todo)

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 import ssl
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -15,6 +15,7 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
+from fencepost.tls.faults import cause_chain
 from fencepost.worker.engine.http.address_filter import (
     AddressBlocked,
     Network,
@@ -54,7 +55,6 @@ class HttpClient:
         self.secrets = frozenset[str]() if proxy is None else proxy.secrets
 
     async def close(self) -> None:
-        """Close all connections."""
         await self._direct.close()
         await self._proxied.close()
 
@@ -146,7 +146,7 @@ async def read_limited(content: aiohttp.StreamReader, max_bytes: int = MAX_READ_
 
 def blocked_reason(fault: BaseException) -> str | None:
     """Return why the destination is not allowed; None for any other error."""
-    refused = next((each for each in _cause_chain(fault) if isinstance(each, AddressBlocked)), None)
+    refused = next((each for each in cause_chain(fault) if isinstance(each, AddressBlocked)), None)
     if refused is not None:
         return f"destination not allowed: {refused}"
     return "invalid address" if isinstance(fault, aiohttp.InvalidURL) else None
@@ -159,7 +159,7 @@ def is_unsent(fault: Exception, progress: Progress) -> bool:
 
 def _requires_client_certificate(fault: Exception) -> bool:
     """Return whether the server aborted the handshake for that reason. In TLS 1.3, it does so after the client's part."""
-    errors = (each for each in _cause_chain(fault) if isinstance(each, ssl.SSLError))
+    errors = (each for each in cause_chain(fault) if isinstance(each, ssl.SSLError))
     return any(getattr(each, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED" for each in errors)
 
 
@@ -195,10 +195,3 @@ def describe_error(fault: Exception) -> str:
         case _:
             message = "connection closed without a response"
     return message
-
-
-def _cause_chain(fault: BaseException | None) -> Iterator[BaseException]:
-    """Yield the exception itself, then its chain of explicit causes."""
-    while fault is not None:
-        yield fault
-        fault = fault.__cause__
