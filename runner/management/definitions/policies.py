@@ -82,19 +82,18 @@ def checked_retry(
     return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, exit_codes, body.jitter_ms or UNSET)
 
 
-def checked_retention(retention_s: int) -> int:
-    """Return `retention_s` unchanged; raise InvalidDefinition if it is out of range."""
-    if not 1 <= retention_s <= MAX_RETENTION_S:
-        message = f"{retention_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
-        raise InvalidDefinition(("retention_s",), message)
-    return retention_s
+def checked_duration(keys: tuple[str, ...], seconds: int, limit_s: int = MAX_RETENTION_S) -> int:
+    """Return a duration unchanged; raise InvalidDefinition at the key path `keys` unless it is 1 s to `limit_s`."""
+    if not 1 <= seconds <= limit_s:
+        raise InvalidDefinition(keys, f"{seconds} s is out of range; use 1 s to {limit_s // 86_400} d")
+    return seconds
 
 
-def checked_keep(keep: int | None) -> int | None:
-    """Return `keep`, the number of finished runs to retain, unchanged; raise InvalidDefinition if it is out of range."""
-    if keep is not None:
-        _require_in_range(("keep",), keep, MAX_INTEGER)
-    return keep
+def checked_count(key: str, count: int | None) -> int | None:
+    """Return an optional number of runs unchanged; raise InvalidDefinition if it is out of range."""
+    if count is not None:
+        _require_in_range((key,), count, MAX_INTEGER)
+    return count
 
 
 def checked_catch_up(body: CatchUpBody) -> CatchUp:
@@ -102,10 +101,7 @@ def checked_catch_up(body: CatchUpBody) -> CatchUp:
     _require_in_range(("catch_up", "limit"), body.limit, MAX_WAITING)
     if body.window_s is UNSET:
         return CatchUp(policy=body.policy, limit=body.limit, is_default=True)
-    if not 1 <= body.window_s <= MAX_WINDOW_S:
-        message = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
-        raise InvalidDefinition(("catch_up", "window_s"), message)
-    return CatchUp(body.window_s, body.policy, body.limit)
+    return CatchUp(checked_duration(("catch_up", "window_s"), body.window_s, MAX_WINDOW_S), body.policy, body.limit)
 
 
 def checked_jitter(jitter_ms: int) -> int:
@@ -139,25 +135,7 @@ def checked_required_within(within_s: int | UnsetType, *, required: bool | Unset
         raise InvalidDefinition(
             ("required_within_s",), "applies only to required work, but required is false; remove one"
         )
-    if not 1 <= within_s <= MAX_RETENTION_S:
-        message = f"{within_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
-        raise InvalidDefinition(("required_within_s",), message)
-    return within_s
-
-
-def checked_expect(expect_s: int | None) -> int | None:
-    """Return the longest allowed time between successes unchanged; raise InvalidDefinition if it is out of range."""
-    if expect_s is not None and not 1 <= expect_s <= MAX_RETENTION_S:
-        message = f"{expect_s} s is out of range; use 1 s to {MAX_RETENTION_S // 86_400} d"
-        raise InvalidDefinition(("expect_s",), message)
-    return expect_s
-
-
-def checked_max_runs(max_runs: int | None) -> int | None:
-    """Return `max_runs` unchanged; raise InvalidDefinition if it is set and out of range."""
-    if max_runs is not None:
-        _require_in_range(("max_runs",), max_runs, MAX_INTEGER)
-    return max_runs
+    return checked_duration(("required_within_s",), within_s)
 
 
 def checked_max_concurrent(overlap: Overlap, max_concurrent: int | None) -> int | None:

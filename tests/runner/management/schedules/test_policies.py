@@ -7,7 +7,7 @@ import pytest
 
 from fencepost.models.definitions import RetryBody
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.management.definitions.policies import InvalidDefinition, checked_retention, checked_retry
+from fencepost.runner.management.definitions.policies import InvalidDefinition, checked_duration, checked_retry
 from fencepost.runner.schedule_spec import Retry
 from tests.support.inserted_rows import insert_run, insert_schedule, spec
 from tests.support.management import NOW_MS, cluster, decoded
@@ -63,7 +63,7 @@ def test_every_factor_of_three_decimals_is_kept_exactly() -> None:
     for factor in (float("nan"), float("inf"), -1.5):
         with pytest.raises(InvalidDefinition, match="out of range"):
             checked_retry(RetryBody(factor=factor))
-    assert checked_retention(1) == 1
+    assert checked_duration(("retention_s",), 1) == 1
 
 
 async def test_a_run_and_a_schedule_state_their_policy() -> None:
