@@ -24,6 +24,7 @@ from fencepost.worker.engine.python_tasks import task_log, task_result
 from fencepost.worker.engine.python_tasks.attempt_context import separate_context
 from fencepost.worker.engine.python_tasks.task_result import Result
 from fencepost.worker.engine.python_tasks.validation_errors import hide_arguments
+from fencepost.worker.protocol import HOOK
 from fencepost.worker.task import (
     CURRENT_RUN,
     CURRENT_TRACKER,
@@ -43,7 +44,6 @@ if TYPE_CHECKING:
 ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
 _NO_EXCEPTION: Final = (None, None, None)
-_HOOK: Final = "hook"  # `protocol.HOOK`; importing that would slow every isolated start
 _DELIVERY_TURNS: Final = 24
 """The iterations of the event loop for which a cancellation waits, so that finished work can deliver its result.
 
@@ -196,7 +196,7 @@ def _handle_hook_failure(result: Result, fault: BaseException, exc_info: ExcInfo
         task_log.log(run, note, fault=fault)
         return result, exc_info
     logged = task_log.log_failure(run, "interrupted", result.evidence, fault=fault)
-    return result._replace(unfinished=_HOOK, logged=logged), (type(fault), fault, fault.__traceback__)
+    return result._replace(unfinished=HOOK, logged=logged), (type(fault), fault, fault.__traceback__)
 
 
 def _check_registrations(result: Result, count_at_start: int) -> Result:
@@ -204,7 +204,7 @@ def _check_registrations(result: Result, count_at_start: int) -> Result:
     if not result.succeeded or count_hooks_and_lifespans() <= count_at_start:
         return result
     note = "a hook or lifespan was registered during the attempt, which ran without it; import its module at startup"
-    return result.with_note(note)._replace(unfinished=_HOOK)
+    return result.with_note(note)._replace(unfinished=HOOK)
 
 
 def _exit_if_forked(original_pid: int, status: int) -> None:

@@ -14,6 +14,7 @@ from fencepost.worker.engine.python_tasks.encoding.return_values import encode_r
 from fencepost.worker.engine.python_tasks.escaping import MAX_LINE, escape, one_line
 from fencepost.worker.engine.python_tasks.short_traceback import short_traceback
 from fencepost.worker.errors import port_fix
+from fencepost.worker.protocol import MAX_TAIL_BYTES
 from fencepost.worker.protocol.returned import NOT_ENCODABLE, Returned
 from fencepost.worker.task import (
     CURRENT_TRACKER,
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 
 _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _REQUESTS: Final = (RetryLater, BaseExceptionGroup)
-_MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would slow every isolated start
 _PAST_LIMITS: Final = "; a job may postpone itself 300 times within 24 hours, unless it sets retry.attempts"
 _MAX_PARTS: Final = MAX_LINE // 2
 _NEEDS_MAIN_THREAD: Final = ("only works in main thread", "There is no current event loop in thread")
@@ -210,7 +210,7 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
 
 
 def _fitted(tail: str) -> str:
-    return tail.encode()[:_MAX_TAIL_BYTES].decode(errors="ignore")
+    return tail.encode()[:MAX_TAIL_BYTES].decode(errors="ignore")
 
 
 def _format_traceback(fault: BaseException, trace: TracebackType | None, package: str, run: Run) -> str:
