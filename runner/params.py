@@ -44,7 +44,6 @@ class ParamError(Struct, frozen=True):
 
 
 def type_of(value: ParamValue) -> ParamType:
-    """Return the parameter type of a value."""
     return "boolean" if isinstance(value, bool) else "integer" if isinstance(value, int) else "string"
 
 

@@ -88,7 +88,6 @@ class Runner:
 
     @property
     def name(self) -> str:
-        """This voter's name."""
         return self._name
 
     @property

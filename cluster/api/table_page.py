@@ -108,5 +108,4 @@ def _fits_int64(value: int) -> bool:
 
 
 def _quote_identifier(name: str) -> str:
-    """Quote an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.client.formatting import plural
+from fencepost.client.grouping import group_by
 from fencepost.conditions import health
 from fencepost.models.common import MAX_ATTESTED, BulkAction
 from fencepost.models.recovery.attestations import Attested, AttestedAttempt, AttestedBody, HostAttested
@@ -49,10 +50,7 @@ def pod_to_check(row: UnknownForm) -> WorkerPod | None:
 
 def group_by_pod_worker(rows: Iterable[UnknownForm]) -> list[list[UnknownForm]]:
     """Group the attempts that ran in pods by worker process. A pod's restarted container needs a check of its own."""
-    groups: dict[tuple[str | None, str | None], list[UnknownForm]] = {}
-    for row in filter(pod_to_check, rows):
-        groups.setdefault((row.worker, row.incarnation), []).append(row)
-    return list(groups.values())
+    return group_by(filter(pod_to_check, rows), lambda row: (row.worker, row.incarnation))
 
 
 def is_proved_stopped(row: UnknownForm) -> bool:

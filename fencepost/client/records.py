@@ -49,7 +49,6 @@ def written_name(run: AnyRun) -> str:
 
 
 def is_of_job(run: AnyRun) -> bool:
-    """Return whether the run is that of a one-off job."""
     return run.schedule.startswith(JOB_PREFIX)
 
 

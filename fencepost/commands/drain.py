@@ -141,15 +141,10 @@ def _open_attempts(worker: str, shell: Shell) -> list[_OpenAttempt]:
 
 def _attempts_in_progress(worker: str, shell: Shell) -> Iterator[_OpenAttempt]:
     for state in ("Active", "Cancelling"):
-        before = None
-        while True:
-            page = shell.client.read(api.runs(state=state, worker=worker, limit=PAGE, before=before))
-            for run in page.value:
-                for each in run.attempts:
-                    if run.run_id is not None and each.ended_at is None and is_worker_listed(each.worker, {worker}):
-                        yield _OpenAttempt(run.run_id, each.n, printed_name(run), each.state)
-            if (before := page.next_page) is None:
-                break
+        for run in shell.client.read_history(api.runs(state=state, worker=worker, limit=PAGE)):
+            for each in run.attempts:
+                if run.run_id is not None and each.ended_at is None and is_worker_listed(each.worker, {worker}):
+                    yield _OpenAttempt(run.run_id, each.n, printed_name(run), each.state)
 
 
 def _list_attempts(attempts: list[_OpenAttempt], shell: Shell) -> None:

@@ -38,11 +38,9 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
     if url.userinfo is not None or url.target not in {"", "/"}:
         problem = "proxy.url must be http://HOST:PORT; put USER:PASSWORD in the file named by proxy.credential"
         raise file.error_at(("proxy", "url"), problem)
-    userinfo = (
-        ""
-        if form.credential is None
-        else _read_userinfo(file, resolve_path(file, ("proxy", "credential"), form.credential))
-    )
+    userinfo = ""
+    if form.credential is not None:
+        userinfo = _read_userinfo(file, resolve_path(file, ("proxy", "credential"), form.credential))
     return Proxy(
         f"{url.scheme}://{userinfo}{url.authority}",
         hosts=tuple(_parse_host_pattern(file, "hosts", i, text) for i, text in enumerate(form.hosts)),

@@ -1,7 +1,7 @@
 """Evaluates collected facts, without I/O."""
 
 import hmac
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
@@ -247,8 +247,7 @@ def _connection_problem(name: str, url: str, probe: Probe, *, starting: bool) ->
         case "no_host":
             return "wrong", f"{name}: cannot resolve {url}: check the address and DNS"
         case "answered" | "broken":
-            pass
-    return "wrong", _unexpected_response(name, url, probe)
+            return "wrong", _unexpected_response(name, url, probe)
 
 
 def _unexpected_response(name: str, url: str, probe: Probe) -> str:
@@ -430,11 +429,7 @@ def _check_admission(voters: Mapping[str, Probe], *, is_secret: bool) -> Iterato
     statuses = (HTTPStatus.OK, HTTPStatus.FORBIDDEN) if is_secret else (HTTPStatus.OK,)
     accepting = {url: probe for url, probe in voters.items() if probe.status in statuses}
     if accepting:
-        yield (
-            "voters",
-            "good",
-            f"{_join_names(accepting)} {'accepts' if len(accepting) == 1 else 'accept'} its credential",
-        )
+        yield _accepted_by(accepting)
     for url, probe in voters.items():
         if url not in accepting:
             yield "voters", *_connection_problem("a voter", url, probe, starting=False)
@@ -496,16 +491,16 @@ def _check_management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check
     """
     accepting = [url for url, probe in voters.items() if probe.status == HTTPStatus.OK]
     if accepting:
-        return (
-            "voters",
-            "good",
-            f"{_join_names(accepting)} {'accepts' if len(accepting) == 1 else 'accept'} its credential",
-        )
+        return _accepted_by(accepting)
     for url, probe in voters.items():
         if probe.outcome != "refused":
             return "voters", *_connection_problem("a voter", url, probe, starting=False)
     verdict: Verdict = "wrong" if voter_runs else "note"
     return "voters", verdict, f"no voter is running on this host: connection refused at {_join_names(voters)}"
+
+
+def _accepted_by(urls: Collection[str]) -> Check:
+    return "voters", "good", f"{_join_names(urls)} {'accepts' if len(urls) == 1 else 'accept'} its credential"
 
 
 def _join_names(names: Iterable[str]) -> str:

@@ -19,7 +19,7 @@ from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, lock_holder, read_identity, require_disk
 from fencepost.config.client_file import ClientSource, load_client
 from fencepost.config.files import NodeConfig, WorkerConfig, load_node, load_worker
-from fencepost.config.packaged import service_of, service_user
+from fencepost.config.packaged import Process, service_of, service_user
 from fencepost.config.secret import ClientSecret, WorkerSecret, refuse_secret_as
 from fencepost.config.secret_source import SecretSource, find_secret
 from fencepost.config.tls import read_pem
@@ -57,6 +57,7 @@ lazy from fencepost.tls.contexts import TlsContexts
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""
+_PROCESSES: Final[dict[str | None, Process]] = {"node": "runner", "worker": "worker", "console": "console"}
 _KUBERNETES_URL: Final = "https://kubernetes.default.svc"
 """Stands for any API server, so that an untrusted directory's kubeconfig is never loaded: it can run a program."""
 DAY_MS = 86_400_000
@@ -193,11 +194,7 @@ def _collect_service_facts(file: Path) -> ServiceFacts | None:
     """Inspect the packaged unit that reads a voter's, worker's or console's file; None if there is none."""
     with suppress(InputError):  # reported as `Unreadable`
         kind = _file_kind(file)
-        name = None
-        if kind in {"node", "worker"}:
-            name = service_of("runner" if kind == "node" else "worker", file)
-        elif kind == "console":
-            name = service_of("console", file)
+        name = service_of(_PROCESSES[kind], file) if kind in _PROCESSES else None
         if name is not None and (unit := read_unit(name)) is not None:
             tls = TomlFile.read(file).table.get("tls") if kind == "console" else None
             return ServiceFacts(file, unit, tuple(map(str, tls.values())) if isinstance(tls, dict) else ())
@@ -266,7 +263,7 @@ def _identity_error(config: NodeConfig) -> str | None:
     """
     try:
         require_disk(config.data_dir)
-        if any(wal.stat().st_size for wal in _wal_files(config.data_dir)):
+        if any(wal.stat().st_size for wal in config.data_dir.glob("*-wal")):
             return None
         identity = read_identity(config.data_dir)
         members = config.voters.keys()
@@ -274,11 +271,6 @@ def _identity_error(config: NodeConfig) -> str | None:
     except Unfit as error:
         return str(error)
     return None
-
-
-def _wal_files(folder: Path) -> Iterator[Path]:
-    """Yield the SQLite write-ahead log files in a folder."""
-    return folder.glob("*-wal")
 
 
 def _probe_admission(config: WorkerConfig, clocks: Clocks, tls: ssl.SSLContext | None) -> dict[str, Probe]:

@@ -27,7 +27,6 @@ _BLOCK: Final = bytes(4096)
 _OTHERS: Final = 0o077
 _FULL_ACCESS: Final = os.R_OK | os.W_OK | os.X_OK
 _CONNECT_TIMEOUT_S: Final = 1.0
-_ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, never bound
 
 
 def port_state(address: Address) -> Port:
@@ -43,7 +42,7 @@ def port_state(address: Address) -> Port:
             return "elsewhere"
     with socket.socket(family) as client:
         client.settimeout(_CONNECT_TIMEOUT_S)
-        return "free" if client.connect_ex((_ANY.get(address.host, address.host), address.port)) else "taken"
+        return "free" if client.connect_ex((address.local.host, address.port)) else "taken"
 
 
 def has_stopped(folder: Path, marker: str) -> bool:

@@ -106,7 +106,6 @@ class Loop:
 
     @property
     def in_turn(self) -> bool:
-        """Whether a turn is in progress."""
         return self._in_turn
 
     def request_turn(self) -> None:
@@ -132,10 +131,8 @@ class Loop:
         Queued edits and new work fail with `NotApplied`. Does nothing on a non-owner.
         """
         if self._owned is not None:
-            self._owned.winding_down, self._owned.draining_attempts = (
-                True,
-                None,
-            )  # the last count misses the latest claims
+            self._owned.winding_down = True
+            self._owned.draining_attempts = None  # the last count misses the latest claims
             self._queue.close_ordinary(
                 NotApplied(NotAppliedReason.CLOSED, "this voter is shutting down and no other can take over")
             )

@@ -5,7 +5,7 @@ Each worker credential and each namespace has a FIFO lane, and the lanes share a
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, Literal
@@ -237,11 +237,7 @@ async def await_results(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
             entry.outcome.cancel()
         raise
     for kind in (OutcomeUnknown, NotApplied):
-        for error in _errors_of_type(outcomes, kind):
-            raise error
+        for outcome in outcomes:
+            if isinstance(outcome, kind):
+                raise outcome
     return tuple(result for result in outcomes if isinstance(result, OpResult))
-
-
-def _errors_of_type(outcomes: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
-    """Lazily yield the outcomes that are instances of `kind`, in order."""
-    return (result for result in outcomes if isinstance(result, kind))

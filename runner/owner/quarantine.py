@@ -28,7 +28,6 @@ def quarantine_key(op: Op) -> QuarantineKey:
 
 
 def plan_key(schedule_id: str) -> QuarantineKey:
-    """Return the quarantine key for planning a schedule."""
     return (Materialise.__name__, schedule_id)
 
 

@@ -373,7 +373,6 @@ class WorkerRegistry:
             self._last_sent[contact.worker] = frozenset(listed)
 
     def record_permit_request(self, key: AttemptKey, request: PermitRequestSeen) -> None:
-        """Record an attempt's latest permit request."""
         self.permit_requests[key] = request
 
     def mark_revoked(self, credential: str) -> None:

@@ -62,7 +62,6 @@ class Adopter:
         self._leftovers = list(leftovers)
 
     def sightings(self) -> list[Sighting]:
-        """Return the sightings for a poll."""
         return [*self._found.values(), *self._leftovers][:MAX_ADOPTIONS]
 
     def on_reply(self, sent: Sequence[Sighting], reply: PollReply) -> None:

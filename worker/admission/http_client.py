@@ -296,9 +296,8 @@ class HttpAdmission:
         loop = asyncio.get_running_loop()
         is_choosing = self._finder.is_starting and len(self._finder.selector.urls) > 1
         connect_s = self._connect_timeout.seconds(loop.time(), is_starting=is_choosing)
-        extra_s = max(
-            connect_s - CONNECT_TIMEOUTS_S[0], 0.0
-        )  # only for connecting: a hung owner is not awaited any longer
+        # Only for connecting: a hung owner is not awaited any longer.
+        extra_s = max(connect_s - CONNECT_TIMEOUTS_S[0], 0.0)
         limits = aiohttp.ClientTimeout(
             total=timeout_s + extra_s,
             sock_connect=CONNECT_TIMEOUTS_S[-1] if is_probe else connect_s,

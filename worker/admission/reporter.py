@@ -68,9 +68,8 @@ class Reporter:
         }
         self._not_before_mono_s: dict[Key, float] = {}
         self._leftovers: dict[Key, Accept] = {}
-        self._extra_reports: dict[
-            Key, CannotTell | HandOver | None
-        ] = {}  # reports not derived from a row; None once acknowledged
+        # Reports not derived from a row; None once acknowledged.
+        self._extra_reports: dict[Key, CannotTell | HandOver | None] = {}
 
     def wake(self) -> None:
         """Check for new reports even during a backoff, and make `wait_flushed` block until none remain."""

@@ -265,9 +265,8 @@ def _with_history(evidence: str, row: LedgerRow) -> str:
     """Append the row's earlier observations, which get up to half of the space."""
     if not row.history:
         return evidence
-    earlier = f"; earlier: {'; '.join(text for _, text in sorted(row.history.items(), reverse=True))}"[
-        : MAX_EVIDENCE // 2
-    ]
+    observations = "; ".join(text for _, text in sorted(row.history.items(), reverse=True))
+    earlier = f"; earlier: {observations}"[: MAX_EVIDENCE // 2]
     return evidence[: MAX_EVIDENCE - len(earlier)] + earlier
 
 

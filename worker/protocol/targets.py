@@ -79,7 +79,6 @@ class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
 
 
 def method_of(target: WebhookTarget) -> str:
-    """Return the HTTP method of a webhook."""
     return "POST" if target.method is UNSET else target.method
 
 

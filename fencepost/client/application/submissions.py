@@ -64,7 +64,6 @@ def task_job(name: JobName, task: TaskCall | str, args: Mapping[str, object] | N
 
 
 def job_body(name: JobName, target: Mapping[str, object], options: WebhookOptions) -> bytes:
-    """Encode a `JobBody`."""
     body = {
         **target,
         "namespace": name.namespace,

@@ -71,7 +71,6 @@ class EngineResponse:
 
     @property
     def retry_after_s(self) -> float | None:
-        """`Retry-After` in seconds."""
         return None if self.retry_after_ms is None else self.retry_after_ms / 1000
 
 

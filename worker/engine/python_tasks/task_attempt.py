@@ -36,15 +36,14 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
     """Return the `Run` of a task's attempt that starts now."""
     target = claim.target
     assert isinstance(target, TaskTarget), "engines get targets of their kind"
+    timeout_ms = target.timeout_ms
     return Run(
         id=claim.binding.run_id,
         instant=datetime.fromisoformat(claim.scheduled_for),
         idempotency_key=claim.idempotency_key,
         fencing_token=token,
         attempt=claim.binding.attempt,
-        deadline=None
-        if target.timeout_ms is None
-        else datetime.fromtimestamp((now_ms + target.timeout_ms) / 1000, UTC),
+        deadline=None if timeout_ms is None else datetime.fromtimestamp((now_ms + timeout_ms) / 1000, UTC),
         task=target.task,
         job_id=job_id_of(claim.schedule),
         utc_offset=None if claim.utc_offset_s is UNSET else timedelta(seconds=claim.utc_offset_s),

@@ -104,11 +104,8 @@ def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: Decoder | Non
     def attempt(also: _Fields) -> object:
         with suppress(TypeError):
             flat = encoding(also)
-            return (
-                flat
-                if decoder is None or _find_problem(encoded.value, flat, decoder, is_input=is_input) is None
-                else None
-            )
+            if decoder is None or _find_problem(encoded.value, flat, decoder, is_input=is_input) is None:
+                return flat
         return None
 
     models = filter(is_model, _parts(encoded.value))
