@@ -29,6 +29,7 @@ from bench.scenarios import (
     failover,
     features,
     filtered_lists,
+    first_question,
     footprint,
     groups,
     idle,
@@ -136,6 +137,7 @@ OPTIONAL_SCENARIOS = (
     "listing",
     "dry-run",
     "recover",
+    "first-question",
     "cold-start",
     "million-jobs",
     "voter-memory",
@@ -188,7 +190,7 @@ def parse_arguments() -> Namespace:
         "--idle", type=int, default=20, help="idle, dev-loop, waiting, pods, required-schedules: seconds"
     )
     parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun; restore: runs")
-    parser.add_argument("--failed", type=int, default=5_000, help="recover: failed jobs")
+    parser.add_argument("--failed", type=int, default=5_000, help="recover, first-question: failed jobs")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
     parser.add_argument("--pods", type=int, default=1_000, help="pods: running pods")
@@ -215,8 +217,8 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         "--against",
         metavar="COMMIT",
         help="compare with this commit in submit-cost, submit-to-*, *-slots, schedule-burst, undelayed, worker-kills,"
-        " apply-stall, busy-host, footprint, dev-loop, election, voter-memory, dry-run, bulk, once-cost, test-client, cli-start"
-        " and overload",
+        " apply-stall, busy-host, footprint, dev-loop, election, voter-memory, dry-run, bulk, once-cost, test-client,"
+        " cli-start, first-question and overload",
     )
     parser.add_argument(
         "--build",
@@ -272,6 +274,9 @@ def _measure_bulk_commands(options: Namespace, folder: Path, scenarios: Collecti
     if "recover" in scenarios:
         print_line("\n## Recording failed jobs as done\n")
         recover.run(folder, options.failed)
+    if "first-question" in scenarios:
+        print_line("\n## Listing many like failures\n")
+        first_question.run(folder, _builds(options), options.failed)
     if "cli-start" in scenarios:
         print_line(f"\n## CPU time of a command line, ms: median (min-max) of {options.rounds} rounds\n")
         cli_start.run(options.rounds, _builds(options))

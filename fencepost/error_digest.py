@@ -12,8 +12,8 @@ Keepers import this module, so it may depend only on the standard library.
 """
 
 import re
-from collections import Counter
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from hashlib import sha256
 from itertools import islice
 from typing import Final, NamedTuple
@@ -23,7 +23,9 @@ MAX_WHOLE_BYTES: Final = 980
 TRACEBACK: Final = "Traceback (most recent call last):"
 
 _NOTE: Final = r"\[truncated; digest (\w{16})\]"
-_SHORTENED: Final = r"\n  \[frames omitted: |\n\[caused by |\n\[and \d+ more in its group\]|\n\S.* \.\.\. "
+_TRACEBACK_NOTE: Final = re.compile(rf"\n{_NOTE}\Z")
+_OUTPUT_NOTE: Final = re.compile(rf"{_NOTE}\n")
+_SHORTENED: Final = re.compile(r"\n  \[frames omitted: |\n\[caused by |\n\[and \d+ more in its group\]|\n\S.* \.\.\. ")
 """The signs of a shortened traceback, which a worker before 0.12.0 stores without a note."""
 _MAX_MASKED_CHARS: Final = 16_384
 _MAX_ARGUMENTS: Final = 200
@@ -31,6 +33,8 @@ _CONTEXT_CHARS: Final = 40
 _SHORTEST_UNAMBIGUOUS: Final = 4
 """A number with fewer digits could be a status code, exit code or errno."""
 _MASK: Final = "\0"
+_CACHED: Final = 256
+"""The jobs of one outage have the same names of arguments, and the same words around their identifiers."""
 
 _IDENTIFYING_WORDS: Final = frozenset(
     {"id", "key", "ref", "reference", "number", "job", "item", "order", "invoice", "payment", "charge"}
@@ -46,12 +50,15 @@ _FRAME: Final = r'(?m:^[ |]+File ".*(?:\n[ |]{4,}[^ |].*)?)'
 _UUID: Final = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _TIME: Final = r"(?:\d{4}-\d\d-\d\d[T ])?\d\d:\d\d:\d\d(?:[.,]\d+)?Z?"
 _INCIDENTAL: Final = rf"(?<= at )0x[0-9a-f]{{8,}}(?=>)|(?<![\w:])(?:{_UUID}|{_TIME})(?!\w|:\w|\.[a-z]+\.)"
-_CANDIDATE: Final = r"(?<![\w@+.-])[\w+.-]*?[\d@](?:[\w@+.-]*\w)?"
+_CANDIDATE: Final = re.compile(r"(?<![\w@+.-])[\w+.-]*?[\d@](?:[\w@+.-]*\w)?")
 """A word with a digit or an at sign. No other word is ever masked."""
-_EMAIL: Final = r"[^@]+@[^@]+\.[A-Za-z]+"
-_NUMBER: Final = r"(?<![^\W_])\d+(?![^\W_])"
-_BEFORE_HOST_OR_PORT: Final = r"(?://|[\w\]]:|['\"], |(?:connect\w*|reach|resolve)(?: to| with)? ['\"]?)\Z"
-_AFTER_HOST: Final = r":\d|['\"], \d+\)| port "
+_MASKED: Final = re.compile(rf"(?<!\w)(?:(?P<frame>{_FRAME})|(?P<incidental>{_INCIDENTAL})|{_CANDIDATE.pattern})")
+_EMAIL: Final = re.compile(r"[^@]+@[^@]+\.[A-Za-z]+")
+_NUMBER: Final = re.compile(r"(?<![^\W_])\d+(?![^\W_])")
+_BEFORE_HOST_OR_PORT: Final = re.compile(
+    r"(?://|[\w\]]:|['\"], |(?:connect\w*|reach|resolve)(?: to| with)? ['\"]?)\Z", re.IGNORECASE
+)
+_AFTER_HOST: Final = re.compile(r":\d|['\"], \d+\)| port ")
 
 
 class Identifiers(NamedTuple):
@@ -71,23 +78,24 @@ ANONYMOUS: Final = Identifiers()
 
 def find_identifiers(job_id: str | None, arguments: Mapping[str, object]) -> Identifiers:
     """Collect the identifiers of a job, given its arguments as JSON values."""
-    masks, labels = dict[str, str](), {*_IDENTIFYING_WORDS, "for", "of"}
-    seen = Counter[str]()
+    masks: dict[str, str] = {}
+    labels = ["for", "of"]
+    seen: dict[str, int] = {}
     # The ID comes last, because it may be made of several arguments.
     for name, value in (*islice(_leaves("", arguments), _MAX_ARGUMENTS), *_leaves("id", job_id)):
         words = _words(name)
         if _DISTINGUISHING_WORDS.intersection(words):
             continue
-        labels.update(words)
-        tokens = re.findall(_CANDIDATE, value[:_MAX_MASKED_CHARS])
+        labels += words
         found = [value] if _IDENTIFYING_WORDS.intersection(words) else []
-        found += [token for token in tokens if "@" in token]
+        if "@" in value:
+            found += [token for token in _CANDIDATE.findall(value[:_MAX_MASKED_CHARS]) if "@" in token]
         if " " not in value:  # the numbers in a sentence identify nothing
-            found += re.findall(_NUMBER, value[:_MAX_MASKED_CHARS])
-        seen[name] += 1
+            found += _NUMBER.findall(value[:_MAX_MASKED_CHARS])
+        seen[name] = seen.get(name, 0) + 1
         for n, each in enumerate(found):
             masks.setdefault(each, f"{_MASK}{name} {seen[name]} {n}{_MASK}")
-    return Identifiers(masks, frozenset(labels))
+    return Identifiers(masks, _IDENTIFYING_WORDS.union(labels))
 
 
 def _leaves(name: str, value: object) -> Iterator[tuple[str, str]]:
@@ -95,18 +103,19 @@ def _leaves(name: str, value: object) -> Iterator[tuple[str, str]]:
     pending = [(name, value)]
     while pending:
         name, value = pending.pop()
-        if isinstance(value, Mapping):
+        if isinstance(value, str | int):
+            yield name, str(value)
+        elif isinstance(value, Mapping):
             pending += reversed([(str(key), each) for key, each in islice(value.items(), _MAX_ARGUMENTS)])
         elif isinstance(value, list):
             pending += reversed([(name, each) for each in value[:_MAX_ARGUMENTS]])
-        elif isinstance(value, str | int):
-            yield name, str(value)
 
 
-def _words(text: str) -> list[str]:
+@lru_cache(_CACHED)
+def _words(text: str) -> tuple[str, ...]:
     """Split prose, snake case or camel case into lower-case words, without a plural's `s`."""
     words = map(str.lower, re.findall(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])", text))
-    return [word if word.endswith("us") else word.removesuffix("s") for word in words]
+    return tuple(word if word.endswith("us") else word.removesuffix("s") for word in words)
 
 
 def digest_error(text: str, identifiers: Identifiers = ANONYMOUS) -> str:
@@ -117,8 +126,7 @@ def digest_error(text: str, identifiers: Identifiers = ANONYMOUS) -> str:
             return match[0]
         return _MASK if match["incidental"] else _mask_token(match, identifiers)
 
-    pattern = f"(?P<frame>{_FRAME})|(?P<incidental>{_INCIDENTAL})|{_CANDIDATE}"
-    masked = re.sub(pattern, mask, text[:_MAX_MASKED_CHARS]) + text[_MAX_MASKED_CHARS:]
+    masked = _MASKED.sub(mask, text[:_MAX_MASKED_CHARS]) + text[_MAX_MASKED_CHARS:]
     return sha256(masked.encode(errors="backslashreplace")).hexdigest()[:16]
 
 
@@ -128,14 +136,14 @@ def _mask_token(match: re.Match[str], identifiers: Identifiers) -> str:
     before = text[max(0, match.start() - _CONTEXT_CHARS) : match.start()]
     after = text[match.end() : match.end() + _CONTEXT_CHARS]
     is_in_path = before.endswith("/")
-    if re.fullmatch(_EMAIL, token) and not before.endswith("//") and not re.match(r":\d", after):
+    if _EMAIL.fullmatch(token) and not before.endswith("//") and not re.match(r":\d", after):
         if token in identifiers.masks:
             return identifiers.masks[token]
         # The domain of an address that the job was not given may be a host.
         return token if is_in_path else _MASK + token[token.index("@") :]
     if not identifiers.masks or ("." in token and not is_in_path):
         return token  # a host name, an IP address or a version
-    if re.search(_BEFORE_HOST_OR_PORT, before, re.IGNORECASE) or re.match(_AFTER_HOST, after):
+    if _precedes_host_or_port(before) or _AFTER_HOST.match(after):
         return token
     if token in identifiers.masks and not token.isdigit():
         return token if _last_word(before) in _DISTINGUISHING_WORDS else identifiers.masks[token]
@@ -150,9 +158,15 @@ def _mask_token(match: re.Match[str], identifiers: Identifiers) -> str:
         is_unambiguous = token.isdigit() and len(token) >= _SHORTEST_UNAMBIGUOUS
         return identifiers.masks[number[0]] if is_in_path or is_labelled or is_unambiguous else number[0]
 
-    return re.sub(_NUMBER, mask_number, token)
+    return _NUMBER.sub(mask_number, token)
 
 
+@lru_cache(_CACHED)
+def _precedes_host_or_port(text: str) -> bool:
+    return _BEFORE_HOST_OR_PORT.search(text) is not None
+
+
+@lru_cache(_CACHED)
 def _last_word(text: str) -> str:
     """Return the word that directly precedes a value; empty if a comma, a bracket or a number comes between."""
     found = re.search(r"(?<![A-Za-z])([A-Za-z]+)[ \"'=:#/_-]*\Z", text[-_CONTEXT_CHARS:])
@@ -175,7 +189,7 @@ def digest_stored_error(stored: str, identifiers: Identifiers) -> str | None:
 def may_be_truncated(stored: str) -> bool:
     if _find_note(stored) or len(stored.encode()) > MAX_WHOLE_BYTES:
         return True
-    return stored.startswith(TRACEBACK) and re.search(_SHORTENED, stored) is not None
+    return stored.startswith(TRACEBACK) and _SHORTENED.search(stored) is not None
 
 
 def without_note(stored: str) -> str:
@@ -183,4 +197,6 @@ def without_note(stored: str) -> str:
 
 
 def _find_note(stored: str) -> re.Match[str] | None:
-    return re.search(rf"\n{_NOTE}\Z" if stored.startswith(TRACEBACK) else rf"\A{_NOTE}\n", stored)
+    if stored.startswith(TRACEBACK):
+        return _TRACEBACK_NOTE.match(stored, stored.rfind("\n"))
+    return _OUTPUT_NOTE.match(stored)

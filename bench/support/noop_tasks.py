@@ -54,6 +54,12 @@ async def fails_once(run: Run) -> None:
         raise ConnectionError("the bank is down")
 
 
+@task("bench.rejected")
+async def rejected(_: Run, order: int) -> None:
+    """Fail with an error that names the job."""
+    raise ConnectionError(f"the bank is down for order {order}")
+
+
 @task("bench.brief")
 async def brief(_: Run) -> None:
     """Hold a slot for 50 ms."""

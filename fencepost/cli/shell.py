@@ -78,6 +78,25 @@ class Shell:
         self.write(text, result.json)
         return Exit.DONE
 
+    def read_pages[T](self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
+        """Yield the pages of a list that is paged with `after`, and warn at the first one that is stale."""
+        was_stale = False
+        for page in self.client.read_pages(call):
+            if page.stale_index is not None and not was_stale:
+                self.warn_if_stale(page)
+                was_stale = True
+            yield page
+
+    def stream_json[T](self, call: Read[list[T]]) -> Exit:
+        """Print such a list as `show` would, a page at a time. After a failure, the array stays unclosed."""
+        held = ""
+        for page in self.read_pages(call):
+            if page.json:
+                self.write(f"{held}," if held else "[", None)
+                held = output.as_json(page.json).removeprefix("[\n").removesuffix("\n]")
+        self.write(f"{held}\n]" if held else "[]", None)
+        return Exit.DONE
+
     def show_all[T](
         self, arguments: Namespace, call: Read[list[T]], format_page: Callable[[list[T]], output.Page]
     ) -> Exit:
@@ -89,11 +108,7 @@ class Shell:
             return self.show(arguments, self.client.read_all(call), format_page)
         notes: list[output.Part] = []
         widest: Sequence[str] = ()
-        was_stale = False
-        for page in self.client.read_pages(call):
-            if page.stale_index is not None and not was_stale:
-                self.warn_if_stale(page)
-                was_stale = True
+        for page in self.read_pages(call):
             table, *page_notes = format_page(page.value)
             assert isinstance(table, output.Table)
             notes += page_notes

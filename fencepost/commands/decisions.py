@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.cli.arguments import schedule_or_job_name
-from fencepost.cli.output import Bad, ByDestination, Page, Part, Verbatim
+from fencepost.cli.output import Bad, Part, Verbatim
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.text import outstanding_text
@@ -38,32 +38,49 @@ def register(commands: Commands) -> None:
 
 def _list_decisions(arguments: Namespace, shell: Shell) -> Exit:
     schedule = None if arguments.schedule is None else schedule_or_job_name(arguments.schedule)
-    result = shell.client.read_all(api.decisions(namespace=arguments.namespace, schedule=schedule))
-    return shell.show(arguments, result, _listing)
+    call = api.decisions(namespace=arguments.namespace, schedule=schedule)
+    if not shell.streams:
+        return shell.show(arguments, shell.client.read_all(call), lambda items: [*_describe_all(items), _footer(items)])
+    if arguments.json:
+        return shell.stream_json(call)
+    items: list[DecisionForm] = []
+    if "stdout" in shell.pipes():
+        for page in shell.read_pages(call):
+            if page.value:
+                items = page.value
+                shell.write(shell.render(_describe_all(items), arguments.local), page.json)
+    else:
+        items = [item for page in shell.read_pages(call.with_query(fold=True)) for item in page.value]
+        for group in group_by(items, lambda item: (item.group or item.key, item.cause)):
+            shell.write(shell.render(list(_describe_group(group)), arguments.local), None)
+    shell.write(shell.render([_footer(items)], arguments.local), None)
+    return Exit.DONE
 
 
-def _listing(items: Sequence[DecisionForm]) -> Page:
-    if not items:
-        return ["No matching work awaits a decision."]
-    groups = group_by(items, lambda item: (item.group or item.key, item.cause))
-    entries = ByDestination(
-        terminal=[part for group in groups for part in _describe_group(group)],
-        pipe=[part for item in items for part in _describe(item)],
+def _footer(items: Sequence[DecisionForm]) -> str:
+    return (
+        "To answer for many of these at once, run `fencepost recover`."
+        if items
+        else "No matching work awaits a decision."
     )
-    return [entries, "To answer for many of these at once, run `fencepost recover`."]
+
+
+def _describe_all(items: Sequence[DecisionForm]) -> list[Part]:
+    return [part for item in items for part in _describe(item)]
 
 
 def _describe_group(group: Sequence[DecisionForm]) -> Iterator[Part]:
     """Yield what items that one answer may cover have in common. Their commands differ, so none is printed."""
     first = group[0]
-    if len(group) == 1 or first.advice is None:
+    if (len(group) == 1 and not first.alike) or first.advice is None:
         yield from _describe(first)
         return
     noun = "job" if first.job_id else "run" if first.run_id else "scheduled run"
     names = abbreviate(list(dict.fromkeys(item.name for item in group)))
     work = f"{first.namespace}/{first.task or first.endpoint}" if first.job_id else names
-    count = plural(sum(item.count for item in group), noun)
-    yield Bad(f"{count} of {work}, due {first.at} to {group[-1].until}: {outstanding_text.outcome(first.advice)}.")
+    count = plural(sum(item.total for item in group), noun)
+    until = max(at for item in group for at in (item.until, *(each.at for each in item.alike)))
+    yield Bad(f"{count} of {work}, due {first.at} to {until}: {outstanding_text.outcome(first.advice)}.")
     yield f"For each: {first.advice.verdict_text}"
     rows = Counter(row for item in group if item.advice for row in item.advice.assessment.rows)
     yield from (f"- {row}" for row, times in rows.items() if times >= len(group))

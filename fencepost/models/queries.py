@@ -176,6 +176,7 @@ class DecisionsQuery(Struct, kw_only=True):
         schedule: NAMESPACE/NAME: only this schedule, and the skips of its dependants that no longer wait for it.
         state: Comma-separated states. A range is Skipped.
         brief: Only identify each item, without its errors, advice and details.
+        fold: List a one-off job that is like an earlier one of the page in that item's `alike`, which costs far less.
         limit: Number of rows per page. A page can have a few more ranges.
     """
 
@@ -183,6 +184,7 @@ class DecisionsQuery(Struct, kw_only=True):
     schedule: FullName | None = None
     state: str | None = None
     brief: bool = False
+    fold: bool = False
     after: Cursor | None = None
     limit: Annotated[int, Meta(ge=1, le=MAX_ROWS)] = DEFAULT_DECISIONS
 

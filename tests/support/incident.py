@@ -213,6 +213,7 @@ def cli_output(
         warn=lambda line: output.append(f"fencepost: {line}"),
         now_ms=lambda: NOW_MS,
         render=lambda page, local: render_page(page, width, local=local, colours=colours),
+        pipes=lambda: {"stdout": output.append} if streams and width is None else {},
         streams=streams,
     )
     arguments = parser().parse_words(argv)

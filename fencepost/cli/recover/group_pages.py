@@ -7,7 +7,7 @@ from fencepost.cli.output import Bad, Table, Verbatim
 from fencepost.cli.recover.dialog import LATER, SOME
 from fencepost.cli.recover.prompts import Kind, Subject
 from fencepost.cli.recover.run_details import shorten
-from fencepost.cli.recover.run_groups import work_of
+from fencepost.cli.recover.run_groups import count_runs, work_of
 from fencepost.cli.recover.screens import Screen
 from fencepost.cli.recover.session import Session
 from fencepost.client.formatting import printable
@@ -29,14 +29,14 @@ def page_through(session: Session, groups: Sequence[Group]) -> Iterator[Group]:
         return
     runs = [run for group in groups for run in group]
     headline = Bad(
-        f"{len(runs):,} runs of {work_of(runs).name} are in {len(groups):,} groups, each with its own answer."
+        f"{count_runs(runs):,} runs of {work_of(runs).name} are in {len(groups):,} groups, each with its own answer."
     )
     for start in range(0, len(groups), GROUPS_PER_PAGE):
         page = dict(enumerate(groups[start : start + GROUPS_PER_PAGE], start + 1))
         dialog = session.dialog.about(Subject(n, group[0].name, None, None, None) for n, group in page.items())
         errors = {n: " then ".join(group[0].errors) for n, group in page.items()}
         rows = [
-            (n, len(group), Verbatim(_label(group[0])), Verbatim(_excerpt(errors[n], errors.values())))
+            (n, count_runs(group), Verbatim(_label(group[0])), Verbatim(_excerpt(errors[n], errors.values())))
             for n, group in page.items()
         ]
         screen: Screen = [session.take_heading(), headline, Table(("#", "RUNS", "FIRST", "ERROR"), rows)]

@@ -29,6 +29,9 @@ MAX_PREVIEWED: Final = 10
 WAIT: Final = "wait"
 UNNEEDED: Final = "unneeded"
 """Not "not needed": an "n" for "no, it was not done" would then drop the work."""
+_CHECK_EACH: Final = (
+    f'Fencepost cannot see the effects, so check every row. If they differ, choose "{SOME}" or "{EACH}".'
+)
 _OUTCOMES: Final[Mapping[str, Outcome]] = {DONE: DONE, UNNEEDED: NOT_NEEDED}
 _DEFINITIONS: Final = {
     "original": "what the run was created with",
@@ -57,7 +60,6 @@ class Item[T]:
 
     subject: Subject
     work: T
-    cells: Sequence[str]
     version: Hashable
     verdict: str
     count: int = 1
@@ -88,6 +90,9 @@ class Topic[T](Protocol):
 
     def fetch(self, numbers: Sequence[int]) -> list[Item[T]]:
         """Read those that still need an answer, and report what became of the others."""
+
+    def cells(self, item: Item[T]) -> Sequence[str]:
+        """Return its row under the `headings`."""
 
     def headline(self, items: Sequence[Item[T]]) -> Part:
         """Return a sentence that names the work and what became of it."""
@@ -210,6 +215,8 @@ def _choose[T](
     screen += [*_list(topic, items, MAX_PREVIEWED), *_describe_obstacles(items), *describe_trial(session, trial)]
     if RUN in choices:
         screen += warn_of_missing_workers(session, topic.pools_of(items))
+    if len(items) > 1 and items[0].all_cautions:
+        screen.append(_CHECK_EACH)
     if not session.is_operator:
         screen.append("If it was not done, leave it for later: only an operator can run it again.")
     if items[0].awaits_run:
@@ -227,7 +234,7 @@ def _count[T](items: Sequence[Item[T]]) -> int:
 def _list[T](topic: Topic[T], items: Sequence[Item[T]], limit: int) -> Iterator[Part]:
     """Yield the first rows, and then the verdict and cautions of all rows, so that no list pushes them off the screen."""
     if len(items) > 1:
-        yield from ("", Table(("#", *topic.headings), [(each.number, *each.cells) for each in items[:limit]]))
+        yield from ("", Table(("#", *topic.headings), [(each.number, *topic.cells(each)) for each in items[:limit]]))
     if len(items) > limit:
         yield f"and {len(items) - limit} more, which are listed before you confirm."
     numbers_by_caution: dict[str, list[int]] = {}

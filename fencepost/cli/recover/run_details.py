@@ -11,14 +11,13 @@ from typing import Final
 from fencepost.cli.output import Part, Verbatim
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.undecided import fetch_run
+from fencepost.cli.recover.undecided import Listed, fetch_run
 from fencepost.client import api
 from fencepost.client.formatting import printable
 from fencepost.client.records import first_due, is_manual, is_of_job, parameter_assignments, schedule_of
 from fencepost.client.review import cited_run_ids, describe_parameters
 from fencepost.conditions import health
 from fencepost.errors import Failure
-from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.rerun.verdicts import ReasonForm
 from fencepost.models.runs import AttemptInFull, ShowForm
 
@@ -27,10 +26,11 @@ MAX_LINE_CHARS: Final = 300
 _PAST_THE_END: Final = 10**15 - 1
 
 
-def describe_arguments(item: DecisionForm) -> str:
+def describe_arguments(listed: Listed) -> str:
     """Return a job's call or a manual run's parameters; empty if there are none that this credential may read."""
+    item, like = listed
     if item.call is not None:
-        return f"{item.call.task} {json.dumps(item.call.args, ensure_ascii=False)}"
+        return f"{item.call.task} {like.arguments if like else json.dumps(item.call.args, ensure_ascii=False)}"
     if item.job_id is not None or item.run is None:
         return item.task or ""
     return " ".join(parameter_assignments(item.run))

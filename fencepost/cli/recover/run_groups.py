@@ -48,8 +48,12 @@ def _schedule_of(run: DecisionForm) -> Work:
 
 def split_into_questions(runs: Sequence[DecisionForm]) -> list[Sequence[DecisionForm]]:
     """Return the runs of each question about one task or schedule, with the commonest failure first."""
-    runs = sorted(runs, key=lambda run: (natural_key(run.name), natural_key(run.at)))
-    return sorted(group_by(runs, lambda run: run.group), key=len, reverse=True)
+    runs = sorted(runs, key=lambda run: (natural_key(run.name), run.at))
+    return sorted(group_by(runs, lambda run: run.group), key=count_runs, reverse=True)
+
+
+def count_runs(items: Iterable[DecisionForm]) -> int:
+    return sum(each.total for each in items)
 
 
 def natural_key(name: str) -> list[str | int]:

@@ -1,8 +1,8 @@
 """The second step: asks whether the work of finished runs was done, and resolves or reruns them as answered."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import batched
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -22,10 +22,17 @@ from fencepost.cli.recover.run_details import (
     quote,
     shorten,
 )
-from fencepost.cli.recover.run_groups import group_by_work, spans_schedules, split_into_questions, work_of
+from fencepost.cli.recover.run_groups import (
+    count_runs,
+    group_by_work,
+    natural_key,
+    spans_schedules,
+    split_into_questions,
+    work_of,
+)
 from fencepost.cli.recover.screens import Detail
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.undecided import refresh_runs
+from fencepost.cli.recover.undecided import Listed, cost_of, fetch_run, list_again, unfold
 from fencepost.cli.recover.wording import (
     DONE_MEANS,
     ONCE_GUIDE,
@@ -60,7 +67,7 @@ from fencepost.manual import cite
 from fencepost.models.bulk import MAX_BATCH, RERUN_BATCH, RESOLVE_BATCH, ItemResult, RefusalForm, ResolveBatchBody
 from fencepost.models.common import ActionForm, BulkAction
 from fencepost.models.deliveries import REDELIVER, RedeliverBody
-from fencepost.models.outstanding.decisions import DecisionForm
+from fencepost.models.outstanding.decisions import DecisionForm, LikeJob
 from fencepost.models.outstanding.outstanding_work import SCHEDULE_IS_DELETED
 from fencepost.models.outstanding.resolutions import PARTLY_DONE, RESOLVABLE, RESOLVE, ResolveBody
 from fencepost.models.outstanding.resolve_commands import format_resolve
@@ -68,7 +75,7 @@ from fencepost.models.rerun.marks import OUTDATED, Mark
 from fencepost.models.runs import RERUN, RerunBody, ShowForm
 from fencepost.models.skip_reasons import describe_skip
 from fencepost.models.wording import abbreviate
-from fencepost.runner.ids import job_id
+from fencepost.runner.ids import job_id, job_name
 from fencepost.worker.protocol import PERMANENT
 
 _TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succeeded", "needs_attestation", "uncertain"})
@@ -77,49 +84,69 @@ _TOO_LATE: Final = frozenset({OUTDATED, "resolved", "not_ended", "already_succee
 
 def ask_about_runs(session: Session, runs: Sequence[DecisionForm]) -> None:
     """Ask about runs that have just been listed."""
-    is_fresh = True
+    is_fresh, list_cost = True, cost_of(runs)
     for of_work in group_by_work(runs):
         may_resolve = session.own.caller.role == "recovery" and of_work[0].state == "Quiesced"
         if not session.is_operator and not may_resolve:
             session.refer_to_operator()
             continue
         for group in page_through(session, split_into_questions(of_work)):
-            questions.ask(session, RunTopic(session, group, len(runs), is_fresh=is_fresh), range(1, len(group) + 1))
+            topic = RunTopic(session, group, list_cost, is_fresh=is_fresh)
+            questions.ask(session, topic, range(1, count_runs(group) + 1))
             is_fresh = False  # the person took time to answer
+
+
+class _Work(NamedTuple):
+    """A run's details or, with `like`, those of another job that has the same verdict and evidence."""
+
+    details: ShowForm
+    like: LikeJob | None = None
+
+    @property
+    def run(self) -> ShowForm:
+        """The details under the run's own name and mark. Only `details` is kept, since a group may be huge."""
+        run, like = self
+        if like is None:
+            return run
+        due = run.scheduled_for and like.at
+        return replace(run, run_id=like.run_id, schedule=job_name(like.job_id), scheduled_for=due, mark=like.mark)
 
 
 class RunTopic:
     """The `Topic` of runs of one task or schedule that ended in the same way.
 
     Args:
-        total: the length of the list that had these runs.
+        list_cost: `cost_of` the list that had these runs.
         is_fresh: the first question need not read them again.
     """
 
     headings: tuple[str, ...] = ("RUN", "WORK")
 
-    def __init__(self, session: Session, listed: Sequence[DecisionForm], total: int, *, is_fresh: bool) -> None:
+    def __init__(self, session: Session, items: Sequence[DecisionForm], list_cost: int, *, is_fresh: bool) -> None:
         self._session = session
-        self._listed = listed
-        self._total = total
+        self._listed = sorted(unfold(items), key=lambda each: (natural_key(each.name), each.at))
+        self._list_cost = list_cost
         self._is_fresh = is_fresh
-        self._work = work_of(listed)
-        self._spans_schedules = spans_schedules(listed)
-        self._arguments = {each.key: describe_arguments(each) for each in listed}
+        self._work = work_of(items)
+        self._spans_schedules = spans_schedules(items)
+        self._parameters = {each.key: describe_arguments(Listed(each)) for each in items if each.job_id is None}
 
-    def _read(self, listed: Sequence[DecisionForm]) -> Mapping[str, ShowForm]:
-        if not self._is_fresh:
-            return refresh_runs(self._session, listed, self._total)
+    def _read(self, numbers: Sequence[int]) -> Iterator[tuple[int, _Work]]:
+        """Yield those of the listed runs that retention has not deleted, as they are now. No other run ever joins them."""
+        listed = [self._listed[number - 1] for number in numbers]
+        current = None if self._is_fresh else list_again(self._session, listed, self._list_cost)
         self._is_fresh = False
-        return {each.key: each.run for each in listed if each.run}
+        for number, old in zip(numbers, listed, strict=True):
+            if (new := old if current is None else current.get(old.key)) and new.item.run:
+                yield number, _Work(new.item.run, new.like)
+            elif run := fetch_run(self._session, old.key):
+                yield number, _Work(run)
 
-    def fetch(self, numbers: Sequence[int]) -> list[Item[ShowForm]]:
-        details = self._read([self._listed[number - 1] for number in numbers])
-        runs: dict[int, ShowForm] = {}
+    def fetch(self, numbers: Sequence[int]) -> list[Item[_Work]]:
+        works: dict[int, _Work] = {}
         settled: list[ShowForm] = []
-        for number in numbers:
-            if (run := details.get(self._listed[number - 1].key)) is None:
-                continue
+        for number, work in self._read(numbers):
+            run = work.run
             is_resolved = run.resolution and not run.resolution.contradiction
             if is_resolved or run.state not in RESOLVABLE or is_answered_by_holder(run):
                 settled.append(run)
@@ -129,25 +156,22 @@ class RunTopic:
                     f"Answer once it has ended. See {cite('docs/incidents/attested-job-still-running.md')}.",
                 )
             else:
-                runs[number] = replace(run, may_be_complete=UNSET) if _is_disproved(run) else run
+                works[number] = _Work(replace(run, may_be_complete=UNSET)) if _is_disproved(run) else work
         for alike in group_by(settled, _describe_settled):
             self._session.dialog.show(f"{self._name(alike)}: {_describe_settled(alike[0])}")
-        moved = [number for number, run in runs.items() if self._has_left_group(number, run)]
+        moved = [number for number, work in works.items() if self._has_left_group(number, work.details)]
         if len(moved) > questions.MAX_PREVIEWED:
-            name = self._name([runs.pop(number) for number in moved])
+            name = self._name([works.pop(number).details for number in moved])
             self._session.dialog.show(f"{name}: run again meanwhile, without success. The next call asks about them.")
-        twins = find_twins(list(runs.values()), self._arguments)
-        deleted = self._find_deleted(runs)
-        return [
-            self._item(number, run, has_twin=run.run_id in twins, is_deleted=schedule_of(run) in deleted)
-            for number, run in runs.items()
-        ]
+        scheduled = {number: work.details for number, work in works.items() if not is_of_job(work.details)}
+        twins, deleted = find_twins(list(scheduled.values()), self._parameters), self._find_deleted(scheduled)
+        return [self._item(number, work, twins, deleted) for number, work in works.items()]
 
     def _find_deleted(self, runs: Mapping[int, ShowForm]) -> set[str]:
         """Return the deleted schedules of these runs. One whose run was listed with a command is not read."""
         names = set()
         for number, run in runs.items():
-            advice = self._listed[number - 1].advice
+            advice = self._listed[number - 1].item.advice
             if needs_its_schedule(run) and not (advice and advice.action):
                 names.add(schedule_of(run))
         replies = {name: self._session.try_read(api.schedules(schedule=name)) for name in names}
@@ -155,13 +179,11 @@ class RunTopic:
 
     def _has_left_group(self, number: int, run: ShowForm) -> bool:
         """A run that was launched again since it was listed may have failed in another way."""
-        listed = self._listed[number - 1].run
+        listed = self._listed[number - 1].item.run
         return listed is None or review.version_of(listed) != review.version_of(run)
 
-    def _item(self, number: int, run: ShowForm, *, has_twin: bool, is_deleted: bool) -> Item[ShowForm]:
-        label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
-        period = f"for {run.period.label}" if run.period else ""
-        texts = [run.schedule if self._spans_schedules else "", label, period, self._arguments[run.run_id]]
+    def _item(self, number: int, work: _Work, twins: Container[str], deleted: Container[str]) -> Item[_Work]:
+        run = work.run
         in_group = len(self._listed) > 1
         awaited = self._find_awaited(run)
         cautions = [awaited.caution] if awaited else []
@@ -174,18 +196,17 @@ class RunTopic:
             cautions.append(f"The schedule has been edited since; `fencepost show {name}` prints it.")
         return Item(
             subject=Subject(number, written_name(run), run.run_id, run.scheduled_for, run.scheduled_for),
-            work=run,
-            cells=(run.run_id, Verbatim("  ".join(map(shorten, filter(None, texts))))),
+            work=work,
             version=(run.mark, run.state, review.version_of(run), run.resolution),
             verdict=run.assessment.describe(is_offered=run.idempotent is True),
             stands_alone=self._has_left_group(number, run),
-            cautions=cautions,
-            obstacle=(SCHEDULE_IS_DELETED,) if is_deleted else tuple(_describe_override(run)),
+            cautions=tuple(cautions),
+            obstacle=(SCHEDULE_IS_DELETED,) if schedule_of(run) in deleted else tuple(_describe_override(run)),
             is_edited=bool(run.definition_changed) and not run.endpoint,
             is_partly_done=run.repeats == PARTLY_DONE,
-            runs_alone=has_twin or _raised_permanent_error(run),
+            runs_alone=run.run_id in twins or _raised_permanent_error(run),
             awaits_run=awaited.run_id if awaited else None,
-            doubted=doubted_dependants(run.reasons or ()),
+            doubted=tuple(doubted_dependants(run.reasons or ())),
             canceller=review.describe_canceller(run, in_group=in_group),
         )
 
@@ -204,14 +225,28 @@ class RunTopic:
             return f"{written_name(runs[0])} (run {runs[0].run_id})"
         return f"{plural(len(runs), 'job' if is_of_job(runs[0]) else 'run')} of {self._work.name}"
 
-    def headline(self, items: Sequence[Item[ShowForm]]) -> Part:
-        runs = [each.work for each in items]
-        name = written_name(runs[0]) if len(runs) == 1 else self._name(runs)
+    def cells(self, item: Item[_Work]) -> Sequence[str]:
+        run = item.work.run
+        label = job_id(run.schedule) if is_of_job(run) else f"due {first_due(run)}"
+        period = f"for {run.period.label}" if run.period else ""
+        texts = [
+            run.schedule if self._spans_schedules else "",
+            label,
+            period,
+            describe_arguments(self._listed[item.number - 1]),
+        ]
+        return run.run_id, Verbatim("  ".join(map(shorten, filter(None, texts))))
+
+    def headline(self, items: Sequence[Item[_Work]]) -> Part:
+        runs = [each.work.details for each in items]
+        name = items[0].subject.schedule if len(runs) == 1 else self._name(runs)
         return Bad(f"{name} {' or '.join(dict.fromkeys(map(_describe_result, runs)))}.")
 
-    def introduce(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part | Detail]:
-        runs = [each.work for each in items]
-        yield from self._introduce_one(runs[0]) if len(runs) == 1 else self._introduce_group(items)
+    def introduce(self, items: Sequence[Item[_Work]]) -> Iterator[Part | Detail]:
+        runs, first = [each.work.details for each in items], items[0].work
+        # Its own attempts are shown. An answer for a job that retention has just deleted is not used.
+        if own := fetch_run(self._session, first.like.run_id) if first.like else first.details:
+            yield from self._introduce_one(items[0], own) if len(runs) == 1 else self._introduce_group(items, own)
         is_permanent = all(map(_raised_permanent_error, runs))
         if is_permanent:
             yield "The task raised PermanentError, so it expects to fail again."
@@ -226,9 +261,9 @@ class RunTopic:
         elif items[0].runs_alone and len(runs) > 1:
             yield f'One answer cannot run these, so choose "{EACH}" to run any.'
 
-    def _introduce_one(self, run: ShowForm) -> Iterator[Part | Detail]:
+    def _introduce_one(self, item: Item[_Work], run: ShowForm) -> Iterator[Part | Detail]:
         yield from filter(None, [describe_withdrawal(run)])
-        yield from describe_run(self._session, run, self._arguments[run.run_id])
+        yield from describe_run(self._session, run, describe_arguments(self._listed[item.number - 1]))
         errors = run.errors
         output = list(describe_errors(run, "this run"))
         if not (run.attempts and run.attempts[-1].tail):
@@ -239,42 +274,43 @@ class RunTopic:
         else:
             yield Detail(output, brief=list(quote(errors)) or output[-1:])
 
-    def _introduce_group(self, items: Sequence[Item[ShowForm]]) -> Iterator[Part | Detail]:
-        runs, first = [each.work for each in items], f"#{items[0].number}"
+    def _introduce_group(self, items: Sequence[Item[_Work]], first: ShowForm) -> Iterator[Part | Detail]:
+        runs, label = [each.work.details for each in items if not each.work.like], f"#{items[0].number}"
         if (schedules := len({run.schedule_id for run in runs})) > 1 and self._spans_schedules:
             yield f"They belong to {schedules} schedules. Your answer must hold for each of them."
-        if not (errors := runs[0].errors):
-            yield from describe_output(self._session, runs[0], f"The end of the output of {first}:")
+        if not (errors := first.errors):
+            yield from describe_output(self._session, first, f"The end of the output of {label}:")
             return
-        if any(run.errors != errors for run in runs):
-            yield f"Their errors differ only in what identifies each one. For {first}:"
+        works = (each.work for each in items)
+        if any((like and like.has_other_errors) or run.errors != errors for run, like in works):
+            yield f"Their errors differ only in what identifies each one. For {label}:"
         else:
             yield "All have this error:" if len(errors) == 1 else "The attempts of each had these errors, oldest first:"
         yield from quote(errors)
         # Two groups can have the same message, raised at different lines or with different causes.
-        if any("\n" in each.tail for each in runs[0].attempts):
-            yield Detail(list(describe_errors(runs[0], first)))
-        if review.has_truncated_error(runs[0]):
+        if any("\n" in each.tail for each in first.attempts):
+            yield Detail(list(describe_errors(first, label)))
+        if review.has_truncated_error(first):
             yield review.TRUNCATED
 
-    def describe_partly(self, item: Item[ShowForm]) -> str:
+    def describe_partly(self, item: Item[_Work]) -> str:
         return (
-            f"{self._name([item.work])} is partly done. A rerun would repeat the part that was done. Do the rest by"
-            f" hand, and then record that with `{format_resolve(item.work.run_id)}`."
+            f"{self._name([item.work.run])} is partly done. A rerun would repeat the part that was done. Do the rest by"
+            f" hand, and then record that with `{format_resolve(item.work.run.run_id)}`."
         )
 
-    def pools_of(self, items: Sequence[Item[ShowForm]]) -> list[str]:
-        return [each.work.pool for each in items]
+    def pools_of(self, items: Sequence[Item[_Work]]) -> list[str]:
+        return [each.work.details.pool for each in items]
 
-    def describe_change(self, old: Item[ShowForm], new: Item[ShowForm]) -> str:
-        if review.version_of(new.work) != review.version_of(old.work):
-            return f"Run {new.work.run_id} was run again, and {_describe_result(new.work)}."
+    def describe_change(self, old: Item[_Work], new: Item[_Work]) -> str:
+        if review.version_of(run := new.work.run) != review.version_of(old.work.details):
+            return f"Run {run.run_id} was run again, and {_describe_result(run)}."
         if new.is_edited != old.is_edited:
             return "Its schedule was edited."
         return "The run, its schedule, a manual run or a dependant has changed; `fencepost events` shows how."
 
-    def send(self, items: Sequence[Item[ShowForm]], answer: Answer) -> list[int]:
-        runs = {each.work.run_id: each.work for each in items}
+    def send(self, items: Sequence[Item[_Work]], answer: Answer) -> list[int]:
+        runs = {run.run_id: run for run in (each.work.run for each in items)}
         results: list[ItemResult] = []
         progress = f"of {len(runs):,} answers sent"
         with self._session.changing(f"your answer for {self._name(list(runs.values()))}"):
@@ -287,7 +323,7 @@ class RunTopic:
         for warning in dict.fromkeys(each.warning for each in results if each.warning):
             self._session.dialog.show(Warn(review.as_sentence(warning)))
         too_late = self._report_refusals(results)
-        return [each.number for each in items if each.work.run_id in too_late]
+        return [each.number for each in items if each.subject.key in too_late]
 
     def _send_all(self, runs: Sequence[ShowForm], answer: Answer) -> Iterator[ItemResult]:
         # A batch passes over resolved runs and known repeats, and does not redeliver.

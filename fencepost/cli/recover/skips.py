@@ -214,7 +214,6 @@ class SkipTopic:
             yield Item(
                 subject=Subject(number, schedule_of(span.skip), None, own.first, own.last),
                 work=own,
-                cells=[own.times if own.size == 1 else f"{own.times} ({own.size} runs)"],
                 version=own.mark,
                 verdict=_describe_verdict(span.skip, doubt),
                 count=own.size,
@@ -259,6 +258,9 @@ class SkipTopic:
         if reasons == {"earlier_definition"}:  # a search for this occurrence's own time or key would find nothing
             check = f"Its work may have run at another time; see {guide}. If its period needs one more run"
         return f"{cannot_run} {check}, preview the override:", ShellCommand(f"  {forced.command} --dry-run")
+
+    def cells(self, item: Item[Span]) -> Sequence[str]:
+        return [item.work.times if item.count == 1 else f"{item.work.times} ({item.count} runs)"]
 
     def headline(self, items: Sequence[Item[Span]]) -> Part:
         skip, count = items[0].work.skip, sum(each.count for each in items)

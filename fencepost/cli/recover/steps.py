@@ -10,7 +10,7 @@ from fencepost.cli.recover.runs import ask_about_runs
 from fencepost.cli.recover.session import Session
 from fencepost.cli.recover.skips import ask_about_skips
 from fencepost.cli.recover.stops import ask_about_stops
-from fencepost.cli.recover.undecided import list_decisions, list_in_portions
+from fencepost.cli.recover.undecided import list_decisions
 from fencepost.client import api
 from fencepost.client.records import is_of_job
 from fencepost.client.review import as_sentence
@@ -76,8 +76,8 @@ def _ask_everything(session: Session) -> None:
     session.heading = "Has it stopped?"
     ask_about_stops(session)
     session.heading = "Was it done?"
-    for finished in list_in_portions(session, "Quiesced", "Failed", "Cancelled"):
-        ask_about_runs(session, sorted(finished, key=lambda each: each.state != "Quiesced"))
+    finished = list_decisions(session, "Quiesced", "Failed", "Cancelled", progress="runs listed")
+    ask_about_runs(session, sorted(finished, key=lambda each: each.state != "Quiesced"))
     session.heading = "What was skipped meanwhile?"
     _ask_down_the_chains(session)
 

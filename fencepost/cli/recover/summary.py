@@ -9,14 +9,13 @@ from typing import Final
 from fencepost.cli.output import Bad, Good, Part, ShellCommand, Warn
 from fencepost.cli.recover.run_groups import group_by_work, work_of
 from fencepost.cli.recover.session import Session
-from fencepost.cli.recover.undecided import fetch_run, find_unconfirmed, list_decisions
+from fencepost.cli.recover.undecided import Listed, fetch_run, find_unconfirmed, list_decisions, unfold
 from fencepost.cli.recover.wording import RESTORE_GUIDE
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.records import is_of_job, printed_name, schedule_of
 from fencepost.conditions import needing_action
 from fencepost.conditions.definition import Condition
-from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.outstanding.resolutions import RESOLVABLE
 from fencepost.models.queries import MAX_ROWS
 from fencepost.models.recovery.restored import LIST_COMMAND, attest_restored_command
@@ -57,25 +56,25 @@ def list_remaining(session: Session) -> list[str]:
     for run in session.client.read_history(cancelling):
         if run.run_id not in stuck:
             counts[printed_name(run), "run", "being cancelled; give the worker a minute to confirm that"] += 1
-    items = list_decisions(session, *RESOLVABLE, brief=True)
-    unanswered = [each for each in items if not (each.count == 1 and each.key in session.partly_done)]
-    for group in group_by_work(unanswered):
+    for group in group_by_work(list_decisions(session, *RESOLVABLE, brief=True)):
         work = work_of(group).name
-        for item in group:
-            noun, what = _describe_item(session, item)
-            counts[work if item.run_id else item.name, noun, what] += item.count
+        for each in unfold(group):
+            if each.item.count > 1 or each.key not in session.partly_done:
+                noun, what = _describe_item(session, each)
+                counts[work if each.item.run_id else each.name, noun, what] += each.item.count
     counted = [f"- {work}: {plural(count, noun)} {what}." for (work, noun, what), count in counts.items()]
     return [*(f"- {advice}" for advice in session.partly_done.values()), *counted]
 
 
-def _describe_item(session: Session, item: DecisionForm) -> tuple[str, str]:
+def _describe_item(session: Session, listed: Listed) -> tuple[str, str]:
     """Return a noun and its predicate."""
+    item = listed.item
     if item.cause == "contradicted":
         return "resolution", "contradicted by a worker"
     if item.run_id is None:
         return "scheduled run", "skipped"
-    if item.state == "Failed" and item.run_id in session.rerun_failures:
-        return "run", _describe_failed_rerun(session, item.run_id)
+    if item.state == "Failed" and listed.key in session.rerun_failures:
+        return "run", _describe_failed_rerun(session, listed.key)
     return "run", "stopped without a result" if item.state == "Quiesced" else item.state.lower()
 
 

@@ -15,10 +15,29 @@ Cause: TypeAlias = Literal[
 """Why work is listed, in order of precedence."""
 
 DECISION_STATES: Final = ("Unknown", "Cancelling", *RESOLVABLE)
+MAX_ARGUMENT_CHARS: Final = 300
+
+
+class LikeJob(Struct, frozen=True, kw_only=True, gc=False):
+    """A one-off job that has the cause, group, verdict and evidence of the item that lists it.
+
+    Attributes:
+        at: when it was due.
+        mark: for its rerun. It changes whenever the job does.
+        arguments: the first 300 characters of its task's arguments as JSON; null if the item has no `call`.
+        has_other_errors: its output differs from the item's, but only in what identifies the job.
+    """
+
+    run_id: str
+    job_id: str
+    at: str
+    mark: str
+    arguments: str | None
+    has_other_errors: bool
 
 
 class DecisionForm(Struct, frozen=True, kw_only=True):
-    """A run, or a range of skipped occurrences, that awaits a decision. With `brief`, the fields from `group` on are empty.
+    """A run, or a range of skipped occurrences, that awaits a decision. With `brief`, `group` to `call` are empty.
 
     Attributes:
         cause: why it is listed; see `fencepost docs reference/decisions`. Clients must tolerate unknown causes.
@@ -39,6 +58,7 @@ class DecisionForm(Struct, frozen=True, kw_only=True):
         run: the run's details, whose `events` omit the routine steps of an attempt; null for a range.
         skip: the listed part of a range; null for a run.
         call: a one-off job's task with its arguments; null for a credential that may not read them.
+        alike: with `fold`, the further jobs for which it stands. Its `count` and its commands do not cover them.
     """
 
     cause: str
@@ -61,11 +81,17 @@ class DecisionForm(Struct, frozen=True, kw_only=True):
     run: ShowForm | None = None
     skip: RangeForm | None = None
     call: TaskTarget | None = None
+    alike: list[LikeJob] = []
 
     @property
     def name(self) -> str:
         """NAMESPACE/NAME of the schedule, or NAMESPACE/job:ID."""
         return f"{self.namespace}/{self.schedule or f'job:{self.job_id}'}"
+
+    @property
+    def total(self) -> int:
+        """The number of its occurrences, or of its jobs including those in `alike`."""
+        return self.count + len(self.alike)
 
     @property
     def key(self) -> str:

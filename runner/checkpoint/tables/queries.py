@@ -255,6 +255,11 @@ def target(db: sqlite3.Connection, digest: str) -> Target:
 def verified_target(db: sqlite3.Connection, schedule_id: str, digest: str) -> Target | None:
     """Return the frozen target with this digest, of a schedule or job; None if no stored bytes fit that digest."""
     (encoded,) = db.execute(_TARGET, {"schedule_id": schedule_id, "digest": digest}).fetchone()
+    return verify_target(encoded, digest)
+
+
+def verify_target(encoded: bytes | None, digest: str) -> Target | None:
+    """Decode a stored target; None unless it has this digest."""
     if encoded is None:
         return None
     try:

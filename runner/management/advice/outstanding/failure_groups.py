@@ -13,15 +13,15 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.ids import is_job, job_id
-from fencepost.worker.protocol import RemoteTarget, TaskTarget, WebhookTarget
+from fencepost.worker.protocol import RemoteTarget, Target, TaskTarget, WebhookTarget
 
 
 def failure_group(db: sqlite3.Connection, run: Run, attempts: Sequence[Attempt]) -> str:
     """Return `group_key` with the identifiers in the run's stored target. A run that is partly done stands alone."""
     if events.is_partly_done(db, run):
         return sha256(run.run_id.encode()).hexdigest()[:16]
-    has_errors = any(each.tail for each in attempts)
-    return group_key(run, attempts, _read_identifiers(db, run) if has_errors else Identifiers())
+    target = queries.verified_target(db, run.schedule_id, run.digest) if any(each.tail for each in attempts) else None
+    return group_key(run, attempts, identifiers_of(run.schedule, target))
 
 
 def group_key(run: Run, attempts: Sequence[Attempt], identifiers: Identifiers) -> str:
@@ -48,10 +48,10 @@ def group_key(run: Run, attempts: Sequence[Attempt], identifiers: Identifiers) -
     return sha256(msgspec.json.encode(parts)).hexdigest()[:16]
 
 
-def _read_identifiers(db: sqlite3.Connection, run: Run) -> Identifiers:
-    target = queries.verified_target(db, run.schedule_id, run.digest)
+def identifiers_of(name: str, target: Target | None) -> Identifiers:
+    """Return what identifies a run, given the name of its schedule or job and its target."""
     arguments = target.args if isinstance(target, TaskTarget) else {}
     if isinstance(target, WebhookTarget | RemoteTarget):
         with suppress(msgspec.DecodeError, RecursionError):  # a body need not be JSON
             arguments = {"": msgspec.json.decode(target.body)}
-    return find_identifiers(job_id(run.schedule) if is_job(run.schedule) else None, arguments)
+    return find_identifiers(job_id(name) if is_job(name) else None, arguments)

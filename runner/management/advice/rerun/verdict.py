@@ -245,7 +245,7 @@ def _own_attempts(evidence: Evidence) -> Iterator[ReasonForm]:
         yield ReasonForm("attempt", "It may have been delivered; a redelivery has the same idempotency key.")
     numbers: dict[str, list[int]] = {}
     for attempt in evidence.effects:
-        numbers.setdefault(_describe_ending(attempt), []).append(attempt.n)
+        numbers.setdefault(describe_ending(attempt), []).append(attempt.n)
     if numbers and not evidence.is_idempotent:
         for ending, alike in numbers.items():
             several = "Each of attempts" if ending.startswith("was ") else "Attempts"
@@ -261,7 +261,7 @@ def _has_succeeded(attempt: Attempt) -> bool:
     return is_complete and (attempt.state is AttemptState.SUCCEEDED or reported_result(attempt) == SUCCEEDED)
 
 
-def _describe_ending(attempt: Attempt) -> str:
+def describe_ending(attempt: Attempt) -> str:
     was_stopped = attempt.state is not AttemptState.FAILED
     was_signalled = attempt.exit_code is not None and not 0 <= attempt.exit_code <= _SIGNAL_EXIT
     is_interrupted = attempt.reason == INTERRUPTED and attempt.started_ms is not None

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.outstanding.decisions import Cause, DecisionForm
 from fencepost.models.queries import MAX_ROWS
-from fencepost.models.rerun.verdicts import Assessment
+from fencepost.models.rerun.verdicts import Assessment, ReasonForm
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import queries
@@ -24,6 +25,7 @@ from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.outstanding import outstanding_items
 from fencepost.runner.management.advice.outstanding.failure_groups import failure_group
 from fencepost.runner.management.advice.ports import IsStillRunning
+from fencepost.runner.management.advice.rerun.verdict import describe_ending
 from fencepost.runner.management.api.access.permissions import may_read_arguments, redact_output
 from fencepost.runner.management.api.outstanding.outstanding_params import with_params
 from fencepost.runner.management.api.runs.run_routes import run_details
@@ -104,6 +106,7 @@ def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
     resolution = details.resolution
     return {
         "evidence": _kinds_of(details.assessment),
+        "endings": sorted(set(map(describe_ending, filter(was_launched, commit.cache.attempts(run.run_id))))),
         "dependants": sorted({(each.starts, each.is_newer) for each in details.dependants or ()}),
         "is_idempotent": details.idempotent is True,
         "is_permanent": is_declared_permanent(run, commit.cache.attempts(run.run_id)),
@@ -115,7 +118,14 @@ def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
 
 
 def _kinds_of(doubt: Assessment) -> object:
-    return doubt.verdict, sorted({(each.code, bool(each.text)) for each in doubt.reasons})
+    return doubt.verdict, sorted(set(map(_kind_of_row, doubt.reasons)))
+
+
+def _kind_of_row(row: ReasonForm) -> tuple[object, ...]:
+    """One code covers facts that need different checks, such as a forced backfill and a retiming, or two attempts."""
+    is_own_history = row.code == "unrecorded" and not row.dependants
+    gap = (row.text or "").replace(row.at or "", "") if is_own_history else ""
+    return row.code, bool(row.text), gap, row.run_id is None, (row.count or 0) > 1
 
 
 def _digest(*parts: object) -> str:

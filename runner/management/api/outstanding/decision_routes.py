@@ -1,11 +1,14 @@
 """Lists the work that awaits a decision."""
 
 import sqlite3
+from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import takewhile
 from typing import Final
 
 from fencepost.cluster.http.listener import Request
-from fencepost.models.outstanding.decisions import DECISION_STATES, DecisionForm
+from fencepost.models.outstanding.decisions import DECISION_STATES, DecisionForm, LikeJob
 from fencepost.models.queries import LIST_DECISIONS, DecisionsQuery, FilterQuery
 from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states.resolution import is_done
@@ -13,6 +16,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import WINDOW_MS
 from fencepost.runner.checkpoint.tables.outstanding import unsuccessful
+from fencepost.runner.checkpoint.tables.outstanding.job_shapes import read_shapes
 from fencepost.runner.checkpoint.tables.outstanding.unsuccessful import Scope
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.slices import Sliced
@@ -22,6 +26,7 @@ from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.outstanding.decision_forms import Describer
+from fencepost.runner.management.api.outstanding.like_jobs import Folder
 from fencepost.runner.management.api.parameters import bad_request, parse_before
 from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
@@ -35,6 +40,8 @@ MAX_JUDGED: Final = 2_000
 """Likewise, of the candidates in those slices."""
 JOBS_PER_STEP: Final = 20
 """A schedule's record can lead to a search of its chain, so it has a step to itself."""
+FOLDED_PER_STEP: Final = 100
+"""A folded job costs less than a tenth of an item."""
 
 
 @router.get(LIST_DECISIONS)
@@ -56,7 +63,8 @@ def get_decisions(request: Request, query: DecisionsQuery) -> ParsedRequest:
             chain = [each.schedule_id for each in down_chain(db, named.schedule_id)]
             upstream = coverage.upstream_of(db, named)
             scope = scope._replace(schedule_ids=chain if upstream is None else [upstream.schedule_id, *chain])
-        search = _Search(scope, chain, Describer(principal, is_running, query.brief), commit.version)
+        folder = Folder(commit.head.generation, is_brief=query.brief) if query.fold else None
+        search = _Search(scope, chain, Describer(principal, is_running, query.brief), folder, commit.version)
         return search.fill_page(after, query.limit)
 
     return Read(start)
@@ -73,6 +81,7 @@ class _Search:
     scope: Scope
     chain: list[str] | None
     describer: Describer
+    folder: Folder | None
     version: int
 
     def fill_page(self, after: RunCursor, limit: int) -> Sliced[Page]:
@@ -82,10 +91,10 @@ class _Search:
             db = yield
             candidates, reached = unsuccessful.next_candidates(db, self.scope, after)
             while candidates:
-                size = min(JOBS_PER_STEP, limit - len(forms))
+                room = min(JOBS_PER_STEP, limit - len(forms))
+                found, size = yield from self._list_next(candidates, room)
                 batch, candidates = candidates[:size], candidates[size:]
-                found = yield from self._list_items(batch)
-                forms += found
+                forms += (each for each in found if isinstance(each, DecisionForm))
                 page_bytes += full_pages.encoded_size(found)
                 judged += len(batch)
                 if len(forms) >= limit or judged >= MAX_JUDGED or page_bytes >= full_pages.MAX_PAGE_BYTES:
@@ -94,6 +103,21 @@ class _Search:
                 return _page(forms, None)
             after = reached
         return _page(forms, after)
+
+    def _list_next(
+        self, candidates: list[RunCursor], room: int
+    ) -> Sliced[tuple[Sequence[DecisionForm | LikeJob], int]]:
+        """Judge the first candidates, of which `room` may need an item. Return what they list, and their number."""
+        if self.folder is not None and candidates[0].rank:
+            db = yield
+            commit = Commit.read_only(db, 0, self.version)
+            run_ids = [each.id for each in candidates[:FOLDED_PER_STEP]]
+            jobs = read_shapes(db, commit.head, run_ids)
+            if run_ids[0] in jobs:
+                leading = (jobs[each] for each in takewhile(jobs.__contains__, run_ids))
+                return self.folder.list_jobs(leading, partial(self._list_job, commit), room)
+            room = next((n for n, each in enumerate(run_ids[:room]) if each in jobs), room)
+        return (yield from self._list_items(candidates[:room])), room
 
     def _list_items(self, batch: list[RunCursor]) -> Sliced[list[DecisionForm]]:
         """Each record is read in the step that judges it, because commands are applied between steps."""
@@ -113,6 +137,10 @@ class _Search:
             forms += yield from self._list_ranges(db, record)
             commit = None
         return forms
+
+    def _list_job(self, commit: Commit, run_id: str) -> DecisionForm | None:
+        run = commit.cache.run(run_id)
+        return None if run is None else next(iter(self._list_run(commit, run)), None)
 
     def _list_run(self, commit: Commit, run: Run) -> list[DecisionForm]:
         if run.state.value not in self.scope.states or not self._is_selected(commit.cache.db, run):

@@ -7,6 +7,7 @@ import pytest
 
 from fencepost.cli.recover import session, undecided
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.management.api.outstanding import decision_routes
 from fencepost.worker.protocol import Accept
 from tests.support.management import RECOVERY
 from tests.support.recovering import DONE, RUN, Person, before_first_change
@@ -203,17 +204,38 @@ def test_an_outage_takes_no_request_for_each_job_and_its_progress_counts_each_on
     assert (person.code, len(requests) < 30) == (0, True)
 
 
-def test_the_first_question_reads_one_portion_and_each_answer_covers_what_it_counted(monkeypatch):
-    monkeypatch.setattr(undecided, "FIRST_PORTION", 4)
-    monkeypatch.setattr(undecided, "PORTION_PAGE", 2)
-    site, _ = failed_jobs(11)
-    requests, pages = [], []
+def test_one_answer_covers_the_like_jobs_of_every_page_and_no_later_failure(monkeypatch):
+    monkeypatch.setattr(decision_routes, "MAX_JUDGED", 5)
+    monkeypatch.setattr(decision_routes, "FOLDED_PER_STEP", 5)
+    site, _ = failed_jobs(14)
 
-    def count_pages():
-        pages.append(sum("Failed" in each.target for each in requests))
+    def fail_another():
+        fail(
+            site,
+            asyncio.run(site.post("/v1/jobs", {"namespace": "demo", "id": "late", "call": {"task": "mail"}}))["run_id"],
+        )
 
-    person = Person(site.voter, count_pages, *DONE, "4", "r", "checked", "7", intercept=recorder(requests))
-    assert (pages, person.code, len(site.work())) == ([2], 0, 7)
+    person = Person(site.voter, fail_another, *RUN, "14")
+    assert (len(person.asked()), person.code) == (1, 1)
+    assert sorted(name for name, _ in site.work()) == sorted(f"job:m{n}" for n in range(14))
+
+
+@pytest.mark.parametrize("answer", [RUN, DONE])
+def test_an_answer_for_like_jobs_is_not_used_once_the_verdict_on_one_has_changed(answer):
+    site, run_ids = failed_jobs(12)
+    person = Person(site.voter, lambda: site.finish(run_ids[-1], succeeded=True), *answer, "12", "q")
+    assert "Your answer was not used" in person.screen
+    assert (site.work(), len(asyncio.run(site.get("/v1/decisions")))) == ([], 12)
+
+
+def test_a_like_job_that_fails_again_at_the_last_moment_is_not_rerun():
+    site, run_ids = failed_jobs(12)
+
+    def colleague():
+        fail(site, asyncio.run(site.post("/v1/rerun", {"run_id": run_ids[-1]}))["run_id"])
+
+    Person(site.voter, *RUN, "12", "", intercept=before_first_change(colleague))
+    assert sorted(name for name, _ in site.work()) == sorted(f"job:m{n}" for n in range(11))
 
 
 def test_a_question_reads_no_status():

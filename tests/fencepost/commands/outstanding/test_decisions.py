@@ -1,6 +1,12 @@
 """`fencepost decisions`."""
 
-from tests.support.required import site_with
+import asyncio
+
+import pytest
+
+from fencepost.runner.management.api.outstanding import decision_routes
+from tests.support import incident
+from tests.support.required import JOB, site_with
 from tests.support.undecided import build_incident, submit
 
 
@@ -21,3 +27,21 @@ async def test_an_error_cannot_control_the_terminal():
     out = (await site.cli("decisions")).out
     assert "[2Jdeclined" in out
     assert "\x1b" not in out
+
+
+@pytest.mark.parametrize("count", [0, 5])
+async def test_streamed_output_has_every_item_and_a_terminal_counts_like_jobs(count, monkeypatch):
+    monkeypatch.setattr(decision_routes, "MAX_JUDGED", 2)
+    for name in ("JOBS_PER_STEP", "FOLDED_PER_STEP"):
+        monkeypatch.setattr(decision_routes, name, 2)
+    site = await site_with()
+    for n in range(count):
+        site.fail((await site.post("/v1/jobs", JOB | {"id": f"j{n}"}))["run_id"])
+
+    async def streamed(*argv, **options):
+        return await asyncio.to_thread(incident.cli_output, site.voter, list(argv), streams=True, **options)
+
+    assert await streamed("decisions", "--json") == (await site.cli("decisions --json")).out
+    assert await streamed("decisions") == (await site.cli("decisions")).out
+    on_terminal = await streamed("decisions", width=120)
+    assert (on_terminal.count("5 jobs of demo/pay"), "fencepost rerun" in on_terminal) == (bool(count), False)

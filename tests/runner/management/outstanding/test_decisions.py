@@ -6,7 +6,7 @@ import pytest
 from fencepost.client.grouping import group_by
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.outstanding.decisions import DecisionForm
-from fencepost.runner.checkpoint.tables.outstanding import unsuccessful
+from fencepost.runner.checkpoint.tables.outstanding import job_shapes, unsuccessful
 from fencepost.runner.management.api.outstanding import decision_routes
 from tests.support.management import OPERATOR, TENANT
 from tests.support.required import DAY_MS, chain, schedule, site_with
@@ -273,3 +273,94 @@ async def test_a_failure_is_listed_although_a_later_failure_was_rerun_with_succe
     await site.post("/v1/rerun", {"run_id": second})
     site.succeed(second)
     assert await found(site) == [Expected(first, "failed")]
+
+
+async def varied_jobs():
+    """Return a site with three failed jobs of each kind, and the kinds that no item may stand for."""
+    site = await site_with()
+
+    async def rerun(run_id):
+        await site.post("/v1/rerun", {"run_id": run_id})
+
+    async def fail_twice(run_id, error):
+        await rerun(fail_with(site, run_id, error))
+        fail_with(site, run_id, error)
+
+    async def cancel_rerun(run_id, error):
+        await rerun(fail_with(site, run_id, error))
+        await site.post("/v1/cancel", {"run_id": run_id})
+
+    async def report_partly(run_id, error):
+        await site.post("/v1/resolve", {"run_id": fail_with(site, run_id, error), "outcome": "partly"})
+
+    async def succeed_late(run_id, error):
+        site.finish(fail_with(site, run_id, error), succeeded=True)
+
+    def failing(template="{}", **report):
+        async def fail(run_id, error):
+            fields = {"reason": "raised", "tail": template.format(error), "evidence": f"raised {error}"} | report
+            site.report(site.launch(run_id), succeeded=False, ended_ms=site.clock.now_ms, **fields)
+
+        return fail
+
+    folded = {
+        "plain": (failing(), {}),
+        "other-error": (failing("declined: {}"), {}),
+        "timeout": (failing(reason="timeout"), {}),
+        "harmless": (failing(), {"idempotent": True, "retry": {"attempts": 1}}),
+        "optional": (failing(), {"required": False}),
+        "tenant": (failing(), {"namespace": "other"}),
+        "twice": (fail_twice, {}),
+    }
+    alone = {"cut": failing("{}" + "x" * 990), "cancelled": cancel_rerun, "partly": report_partly, "late": succeed_late}
+    for n in range(1000, 1003):
+        for kind, (fail, settings) in (folded | {kind: (fail, {}) for kind, fail in alone.items()}).items():
+            site.clock.now_ms += 1_000
+            call = {"task": "pay", "args": {"order": n}}
+            await fail(await submit(site, f"{kind}/{n}", call=call, **settings), f"no funds for order {n}")
+    return site, set(alone)
+
+
+def advice_of(item):
+    run, advice = item.run, item.advice
+    return item.cause, item.group, item.state, run.verdict, run.reasons, run.idempotent, advice.guidance, advice.reasons
+
+
+async def test_a_folded_job_has_the_advice_and_mark_of_its_own_item():
+    site, alone = await varied_jobs()
+    whole, folded = {each.key: each for each in await listed(site)}, await listed(site, fold="true")
+    assert sorted(each.run_id for item in folded for each in (item, *item.alike)) == sorted(whole)
+    for item in folded:
+        assert len(item.alike) == (0 if item.job_id.partition("/")[0] in alone else 2), item.job_id
+        for like in item.alike:
+            own = whole[like.run_id]
+            assert advice_of(own) == advice_of(item)
+            assert (like.job_id, like.at, like.mark) == (own.job_id, own.at, own.run.mark)
+            assert (msgspec.json.decode(like.arguments), like.has_other_errors) == (own.call.args, True)
+    seen_by_viewer = await listed(site, VIEWER, fold="true")
+    assert {(like.arguments, like.has_other_errors) for item in seen_by_viewer for like in item.alike} == {
+        (None, False)
+    }
+
+
+@pytest.mark.parametrize("query", [{}, {"brief": "true"}, {"limit": "1"}])
+async def test_folding_loses_nothing_at_the_bounds_of_a_step(query, monkeypatch):
+    monkeypatch.setattr(decision_routes, "FOLDED_PER_STEP", 3)
+    monkeypatch.setattr(job_shapes, "MAX_STEP_BYTES", 1_000)
+    site, expected = await build_incident()
+    jobs = [fail_with(site, await submit(site, f"like{n}"), "down") for n in range(7)]
+    keys = [
+        key
+        for item in await listed(site, fold="true", **query)
+        for key in (item.key, *(each.run_id for each in item.alike))
+    ]
+    assert sorted(keys) == sorted([*jobs, *(each.key for each in expected)])
+
+
+async def test_a_job_that_ran_twice_is_not_grouped_with_one_that_ran_once():
+    site = await site_with()
+    once, twice = [fail_with(site, await submit(site, name), "down") for name in ("once", "twice")]
+    await site.post("/v1/rerun", {"run_id": twice})
+    fail_with(site, twice, "down")
+    groups = {each.run_id: each.group for each in await listed(site)}
+    assert groups[once] != groups[twice]

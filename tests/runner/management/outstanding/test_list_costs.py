@@ -7,7 +7,7 @@ from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.outstanding import decision_routes
 from tests.support.management import decoded
 from tests.support.required import JOB, schedule, site_with
-from tests.support.step_meter import metering
+from tests.support.step_meter import MAX_SQL_STEPS, metering
 
 
 async def steps_of_list(site, path, **query):
@@ -84,3 +84,11 @@ async def test_no_step_of_a_page_of_jobs_grows_with_the_page(monkeypatch):
     with metering(site) as meter:
         assert len(await site.get("/v1/jobs")) == 18
     assert max(each.sql_steps for each in meter.steps) < meter.total.sql_steps / 3
+
+
+async def test_a_folded_job_costs_no_statement_of_its_own_and_steps_stay_within_budget():
+    site = await site_with_failed_jobs(40)
+    with metering(site) as meter:
+        (item,) = await site.get("/v1/decisions", fold="true")
+    assert (len(item["alike"]), len(meter.total.statements) < 39) == (39, True)
+    meter.assert_within_budget(max_sql_steps=MAX_SQL_STEPS * 40 // decision_routes.FOLDED_PER_STEP)
