@@ -2690,6 +2690,14 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: fold
+        in: query
+        required: false
+        description: List a one-off job that is like an earlier one of the page in that item's `alike`, which costs
+          far less.
+        schema:
+          type: boolean
+          default: false
       - name: after
         in: query
         required: false
@@ -6707,8 +6715,8 @@ components:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
     DecisionForm:
-      description: A run, or a range of skipped occurrences, that awaits a decision. With `brief`, the fields from
-        `group` on are empty.
+      description: A run, or a range of skipped occurrences, that awaits a decision. With `brief`, `group` to `call`
+        are empty.
       type: object
       required:
       - cause
@@ -6731,6 +6739,7 @@ components:
       - run
       - skip
       - call
+      - alike
       properties:
         cause:
           description: why it is listed; see `fencepost docs reference/decisions`. Clients must tolerate unknown
@@ -6817,6 +6826,12 @@ components:
           anyOf:
           - $ref: '#/components/schemas/TaskTarget'
           - type: 'null'
+        alike:
+          description: with `fold`, the further jobs for which it stands. Its `count` and its commands do not cover
+            them.
+          type: array
+          items:
+            $ref: '#/components/schemas/LikeJob'
     DefinitionForm:
       description: A stored schedule, notification rule or endpoint.
       type: object
@@ -8395,6 +8410,35 @@ components:
           description: what that run waits for, and the fix; for callers who may read evidence, also the function's
             result.
           type: string
+    LikeJob:
+      description: A one-off job that has the cause, group, verdict and evidence of the item that lists it.
+      type: object
+      required:
+      - run_id
+      - job_id
+      - at
+      - mark
+      - arguments
+      - has_other_errors
+      properties:
+        run_id:
+          type: string
+        job_id:
+          type: string
+        at:
+          description: when it was due.
+          type: string
+        mark:
+          description: for its rerun. It changes whenever the job does.
+          type: string
+        arguments:
+          description: the first 300 characters of its task's arguments as JSON; null if the item has no `call`.
+          type:
+          - string
+          - 'null'
+        has_other_errors:
+          description: its output differs from the item's, but only in what identifies the job.
+          type: boolean
     ManualBody:
       description: Body of POST /v1/trigger.
       type: object

@@ -78,7 +78,7 @@ def _describe_group(group: Sequence[DecisionForm]) -> Iterator[Part]:
     noun = "job" if first.job_id else "run" if first.run_id else "scheduled run"
     names = abbreviate(list(dict.fromkeys(item.name for item in group)))
     work = f"{first.namespace}/{first.task or first.endpoint}" if first.job_id else names
-    count = plural(sum(item.total for item in group), noun)
+    count = plural(sum(item.count + len(item.alike) for item in group), noun)
     until = max(at for item in group for at in (item.until, *(each.at for each in item.alike)))
     yield Bad(f"{count} of {work}, due {first.at} to {until}: {outstanding_text.outcome(first.advice)}.")
     yield f"For each: {first.advice.verdict_text}"

@@ -118,6 +118,7 @@ def _reads(site):
         "/v1/decisions": [
             get(),
             get(TENANT, brief="true", limit=1_000),
+            get(fold="true"),
             get(state="Skipped"),
             get(schedule=f"demo/{name_of('failed')}"),
         ],

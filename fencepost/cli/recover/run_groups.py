@@ -53,7 +53,7 @@ def split_into_questions(runs: Sequence[DecisionForm]) -> list[Sequence[Decision
 
 
 def count_runs(items: Iterable[DecisionForm]) -> int:
-    return sum(each.total for each in items)
+    return sum(each.count + len(each.alike) for each in items)
 
 
 def natural_key(name: str) -> list[str | int]:

@@ -89,11 +89,6 @@ class DecisionForm(Struct, frozen=True, kw_only=True):
         return f"{self.namespace}/{self.schedule or f'job:{self.job_id}'}"
 
     @property
-    def total(self) -> int:
-        """The number of its occurrences, or of its jobs including those in `alike`."""
-        return self.count + len(self.alike)
-
-    @property
     def key(self) -> str:
         """Identifies the item from one listing to the next."""
         return self.run_id or f"{self.name}@{self.at}"

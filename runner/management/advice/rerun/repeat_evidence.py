@@ -466,11 +466,12 @@ def _find_started_dependants(db: sqlite3.Connection, upstreams: Chain, due_ms: S
     return started, bool(waiting)
 
 
-def down_chain(db: sqlite3.Connection, schedule_id: str) -> Iterator[Schedule]:
+def down_chain(db: sqlite3.Connection, schedule_id: str, *, only_enabled: bool = False) -> Iterator[Schedule]:
     """Yield a schedule, and then up to `MAX_DEPENDANTS` of its direct and indirect dependants, nearest first."""
     waiting = deque([schedule_id])
     for _ in range(1 + MAX_DEPENDANTS):
-        if waiting and (schedule := queries.schedule(db, waiting.popleft())) is not None:
+        schedule = queries.schedule(db, waiting.popleft()) if waiting else None
+        if schedule is not None and (schedule.enabled or not only_enabled or schedule.schedule_id == schedule_id):
             yield schedule
             waiting += nearby_runs.dependants(db, *schedule.spec.full_name)
 

@@ -4,7 +4,6 @@ A manual run may be meant as an extra one, so only a catch-up is refused: it wou
 """
 
 import sqlite3
-from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
@@ -28,7 +27,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.rerun.manual_params import has_default_params, has_same_params
 from fencepost.runner.management.advice.rerun.manual_period import LocalTime, ManualPeriod
-from fencepost.runner.management.advice.rerun.repeat_evidence import MAX_DEPENDANTS, is_harmful_to_repeat
+from fencepost.runner.management.advice.rerun.repeat_evidence import down_chain, is_harmful_to_repeat
 from fencepost.runner.management.advice.rerun.waiting_occurrences import find_waiting, resolve_waiting_command
 from fencepost.runner.management.forms import due_times
 from fencepost.runner.planning.late_starts import catch_up_at, for_planning, may_start
@@ -100,14 +99,15 @@ def _advise_one_run(commit: Commit, period: ManualPeriod, other: _Other) -> str:
 
 def enable_warnings(commit: Commit, enabled: Schedule) -> list[str]:
     """Return the warnings of `enable`, for the schedule and for the dependants that its occurrences start."""
-    warnings = (each for schedule in _with_dependants(commit.tables, enabled) for each in _warn_of(commit, schedule))
+    chain = down_chain(commit.tables, enabled.schedule_id, only_enabled=True)
+    warnings = (each for schedule in chain for each in _warn_of(commit, schedule))
     return list(islice(warnings, MAX_ENABLE_WARNINGS))
 
 
 def describe_repeat_by_catch_up(commit: Commit, paused: Schedule) -> str | None:
     """Return why `enable --catch-up` is refused: it would start work that a manual run has done or is doing."""
     db = commit.tables
-    for schedule in _with_dependants(db, paused):
+    for schedule in down_chain(db, paused.schedule_id, only_enabled=True):
         for summary, period in _manual_periods(commit, schedule):
             if not has_default_params(db, schedule, period.run):
                 continue
@@ -162,15 +162,6 @@ def _warn_of(commit: Commit, schedule: Schedule) -> Iterator[str]:
 def _unguarded(period: ManualPeriod, others: list[_Other]) -> list[_Other]:
     """Leave out what `once` keeps from launching beside the manual run. A forced run has warnings of its own."""
     return [each for each in others if not period.shares_once(each.time)]
-
-
-def _with_dependants(db: sqlite3.Connection, first: Schedule) -> Iterator[Schedule]:
-    waiting = deque([first.schedule_id])
-    for _ in range(MAX_DEPENDANTS + 1):
-        schedule = queries.schedule(db, waiting.popleft()) if waiting else None
-        if schedule is not None and (schedule.enabled or schedule.schedule_id == first.schedule_id):
-            yield schedule
-            waiting += nearby_runs.dependants(db, *schedule.spec.full_name)
 
 
 def _describe_repeat(period: ManualPeriod) -> str:
