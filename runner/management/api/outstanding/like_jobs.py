@@ -77,4 +77,4 @@ def _kind_of(job: ShapedJob, target: Target | None) -> Hashable:
     """Jobs of one kind are in one `failure_group`, in which an error without a digest stands alone."""
     identifiers = identifiers_of(job.name, target)
     digests = [digest_stored_error(tail, identifiers) for tail in _decode_tails(job.tails)]
-    return job.run_id if None in digests else (job.shape, type(target), *digests)
+    return job.run_id if None in digests else (job.shape, target is None, *digests)
