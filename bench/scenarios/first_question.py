@@ -64,7 +64,7 @@ def run(folder: Path, builds: Sequence[Build], jobs: int) -> None:
 def _measure_build(
     folder: Path, build: Build, sizes: Sequence[int], commands: Sequence[str]
 ) -> dict[tuple[str, int], _Cost]:
-    costs = {}
+    costs: dict[tuple[str, int], _Cost] = {}
     with runners.running(folder, runners.Setup(build, rate_limit=RATE_LIMIT)) as voters:
         product = Product(voters, SLOTS, noop_tasks.WORKER)
         for first, size in zip((0, *sizes), sizes, strict=False):
