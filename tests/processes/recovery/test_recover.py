@@ -182,7 +182,6 @@ def test_a_lost_host_with_mixed_work_and_a_failover(tmp_path):
             attest(person)
             person.expect("Have all 2 stopped? [")
             attest(person)
-            person.answer("Were these 2 done? [", "e")
             person.expect("shop/job:ann stopped")
             person.answer("done? [", "d")
             person.expect("How do you know")

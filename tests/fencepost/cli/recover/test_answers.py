@@ -165,16 +165,24 @@ def test_a_failure_behind_a_successful_rerun_is_still_asked_about():
     site = new_site(schedule(required=False))
     site.fail(site.due(1))
     site.fail(site.due(2))
-    assert Person(site.voter, "e", "", *RUN).code == 1
+    assert Person(site.voter, "", *RUN).code == 1
     assert minutes(site) == [2]
     assert Person(site.voter, *DONE).code == 0
     assert not problems_of_work(site)
 
 
-def test_three_mails_with_one_error_take_one_question():
+def test_a_few_runs_that_may_have_had_an_effect_get_a_question_each():
     site = failed_mails(["down"] * 3)
-    assert len(Person(site.voter, *RUN, "3").asked()) == 1
-    assert mails(site) == [0, 1, 2]
+    Person(site.voter, *RUN, *DONE, *RUN)
+    assert (mails(site), outcomes(site)) == ([0, 2], ["done"])
+
+
+def test_a_few_runs_that_are_safe_to_repeat_take_one_question():
+    site = new_site(schedule(idempotent=True, retry={"attempts": 1}))
+    for minute in (1, 2):
+        site.fail(site.due(minute))
+    assert len(Person(site.voter, *RUN, "2").asked()) == 1
+    assert minutes(site) == [1, 2]
 
 
 @pytest.mark.parametrize(("asks_for_help", "menus"), [((), 1), (("?",), 2)])
@@ -477,7 +485,7 @@ def test_the_summary_tells_a_failed_rerun_from_an_unanswered_failure():
     site = new_site()
     first = site.fail(site.due(1))
     site.fail(site.due(2))
-    summary = Person(site.voter, "e", *RUN, lambda: site.fail(first), "").summary
+    summary = Person(site.voter, *RUN, lambda: site.fail(first), "").summary
     assert "1 run failed again after your rerun." in summary
     assert "1 run failed." in summary
 
@@ -486,7 +494,7 @@ def test_the_summary_does_not_report_a_failure_of_a_rerun_that_never_started():
     site = new_site()
     first = site.fail(site.due(1))
     site.fail(site.due(2))
-    summary = Person(site.voter, "e", *RUN, lambda: asyncio.run(site.post("/v1/cancel", {"run_id": first})), "").summary
+    summary = Person(site.voter, *RUN, lambda: asyncio.run(site.post("/v1/cancel", {"run_id": first})), "").summary
     assert len(queries.attempts(site.db, first)) == 1
     assert "1 run failed, and your rerun did not start." in summary
 
