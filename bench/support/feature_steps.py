@@ -193,7 +193,6 @@ class ClusterSteps(ClientSteps):
         scope = f"namespace={self._namespace}"
         self._get("Read a page of verdicts", f"/v1/decisions?{scope}")
         self._open("Open the decisions", "/decisions")
-        self._open("Open the review", f"/review?{scope}")
         self._open("Preview a bulk rerun", f"/act/rerun-all?{scope}&prefix=refund")
         self._call("List the verdicts", f"decisions --{scope}")
         rerun = f"rerun --{scope} --prefix refund --may-have-run"
