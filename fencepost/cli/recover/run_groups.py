@@ -8,7 +8,7 @@ from fencepost.client.grouping import group_by
 from fencepost.models.outstanding.decisions import DecisionForm
 
 MIN_GROUP: Final = 4
-"""The runs of fewer schedules are not merged."""
+"""Fewer runs that call for caution are asked about one at a time. The runs of fewer schedules are not merged."""
 
 
 class Work(NamedTuple):
@@ -50,6 +50,11 @@ def split_into_questions(runs: Sequence[DecisionForm]) -> list[Sequence[Decision
     """Return the runs of each question about one task or schedule, with the commonest failure first."""
     runs = sorted(runs, key=lambda run: (natural_key(run.name), run.at))
     return sorted(group_by(runs, lambda run: run.group), key=count_runs, reverse=True)
+
+
+def is_asked_singly(group: Sequence[DecisionForm], of_work: Sequence[DecisionForm]) -> bool:
+    """That two payments ended alike does not show that both took effect or neither, and a few are easily checked."""
+    return count_runs(of_work) < MIN_GROUP and any(each.run and each.run.assessment.rows for each in group)
 
 
 def count_runs(items: Iterable[DecisionForm]) -> int:

@@ -25,6 +25,7 @@ from fencepost.cli.recover.run_details import (
 from fencepost.cli.recover.run_groups import (
     count_runs,
     group_by_work,
+    is_asked_singly,
     natural_key,
     spans_schedules,
     split_into_questions,
@@ -92,7 +93,9 @@ def ask_about_runs(session: Session, runs: Sequence[DecisionForm]) -> None:
             continue
         for group in page_through(session, split_into_questions(of_work)):
             topic = RunTopic(session, group, list_cost, is_fresh=is_fresh)
-            questions.ask(session, topic, range(1, count_runs(group) + 1))
+            numbers = range(1, count_runs(group) + 1)
+            for asked in batched(numbers, 1 if is_asked_singly(group, of_work) else len(numbers), strict=True):
+                questions.ask(session, topic, asked)
             is_fresh = False  # the person took time to answer
 
 
