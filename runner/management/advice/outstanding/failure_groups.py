@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access import events
 from fencepost.runner.ids import is_job, job_id
+from fencepost.runner.management.advice.rerun.verdict import describe_ending
 from fencepost.worker.protocol import RemoteTarget, Target, TaskTarget, WebhookTarget
 
 
@@ -46,6 +47,11 @@ def group_key(run: Run, attempts: Sequence[Attempt], identifiers: Identifiers) -
         (list(dict.fromkeys(endings)), endings[-1:]),
     )
     return sha256(msgspec.json.encode(parts)).hexdigest()[:16]
+
+
+def endings_of(attempts: Sequence[Attempt]) -> list[str]:
+    """Return the ways in which the launched attempts ended, as their rows of evidence tell them apart."""
+    return sorted({describe_ending(each) for each in attempts if was_launched(each)})
 
 
 def identifiers_of(name: str, target: Target | None) -> Identifiers:

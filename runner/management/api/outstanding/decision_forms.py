@@ -14,7 +14,6 @@ from fencepost.models.queries import MAX_ROWS
 from fencepost.models.rerun.verdicts import Assessment, ReasonForm
 from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import queries
@@ -23,9 +22,8 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, job_id
 from fencepost.runner.management.advice.outstanding import outstanding_items
-from fencepost.runner.management.advice.outstanding.failure_groups import failure_group
+from fencepost.runner.management.advice.outstanding.failure_groups import endings_of, failure_group
 from fencepost.runner.management.advice.ports import IsStillRunning
-from fencepost.runner.management.advice.rerun.verdict import describe_ending
 from fencepost.runner.management.api.access.permissions import may_read_arguments, redact_output
 from fencepost.runner.management.api.outstanding.outstanding_params import with_params
 from fencepost.runner.management.api.runs.run_routes import run_details
@@ -106,7 +104,7 @@ def _risks_of(commit: Commit, run: Run, details: ShowForm) -> object:
     resolution = details.resolution
     return {
         "evidence": _kinds_of(details.assessment),
-        "endings": sorted(set(map(describe_ending, filter(was_launched, commit.cache.attempts(run.run_id))))),
+        "endings": endings_of(commit.cache.attempts(run.run_id)),
         "dependants": sorted({(each.starts, each.is_newer) for each in details.dependants or ()}),
         "is_idempotent": details.idempotent is True,
         "is_permanent": is_declared_permanent(run, commit.cache.attempts(run.run_id)),
