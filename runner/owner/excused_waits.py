@@ -7,7 +7,7 @@ It also takes the longer window from a waiting run whose schedule has since gain
 """
 
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.schema import JOB_RUN, NOT_DELIVERY, RUNS_AFTER
 from fencepost.runner.planning.late_starts import following_due_ms, for_planning
 from fencepost.runner.ports import CheckpointCache
-from fencepost.runner.schedule_spec import DEFAULT_WINDOW_MS
+from fencepost.runner.schedule_spec import DEFAULT_WINDOW_MS, FullName
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import Target
@@ -35,18 +35,25 @@ _EXPIRING: Final = f"""
     SELECT closing_ms, run_id, {NOT_DELIVERY} AND NOT {JOB_RUN} FROM runs INDEXED BY runs_closing
     WHERE state = 'Pending' AND closing_ms IS NOT NULL AND closing_ms > ? AND (closing_ms, run_id) < (?, ?)
     ORDER BY closing_ms DESC, run_id DESC LIMIT {SLICE_RUNS}"""  # noqa: S608 -- constants of this package
-_LONG_WAITS_OF_UPSTREAMS: Final = f"""
-    SELECT run_id FROM (
-        SELECT DISTINCT namespace, {RUNS_AFTER} AS name FROM schedules INDEXED BY schedules_after
-        WHERE {RUNS_AFTER} IS NOT NULL AND deleted_ms IS NULL
-    ) CROSS JOIN schedules USING (namespace, name) CROSS JOIN runs INDEXED BY runs_of_schedule USING (schedule_id)
-    WHERE state = 'Pending' AND closing_ms > ? AND backlog IS NULL"""  # noqa: S608 -- constants of this package
+_UPSTREAMS: Final = (
+    f"SELECT DISTINCT namespace, {RUNS_AFTER} FROM schedules INDEXED BY schedules_after"  # noqa: S608 -- constants
+    f" WHERE {RUNS_AFTER} IS NOT NULL AND {{}} ORDER BY 1, 2 LIMIT :limit"
+)
+_NEXT_UPSTREAMS: Final = tuple(
+    map(_UPSTREAMS.format, (f"namespace = :namespace AND {RUNS_AFTER} > :name", "namespace > :namespace"))
+)
+"""SQLite does not seek by a row value that has an expression."""
+_LONG_WAITS: Final = """
+    SELECT run_id FROM schedules CROSS JOIN runs INDEXED BY runs_of_schedule USING (schedule_id)
+    WHERE schedules.namespace = ? AND name = ? AND state = 'Pending' AND closing_ms > ? AND backlog IS NULL"""
 
 
-def shortened_deadlines_ms(db: sqlite3.Connection, memory: CheckpointCache, now_ms: int) -> dict[str, int]:
+def shortened_deadlines_ms(
+    db: sqlite3.Connection, memory: CheckpointCache, upstreams: Iterable[FullName], now_ms: int
+) -> dict[str, int]:
     """Return, by run ID, the end of the hour for the runs that may no longer wait until their next occurrence."""
-    found = {}
-    for (run_id,) in db.execute(_LONG_WAITS_OF_UPSTREAMS, (now_ms + DEFAULT_WINDOW_MS + 1,)).fetchall():
+    found, later_ms = {}, now_ms + DEFAULT_WINDOW_MS + 1
+    for (run_id,) in [row for name in upstreams for row in db.execute(_LONG_WAITS, (*name, later_ms))]:
         run = memory.run(db, run_id)
         assert run is not None, "it was listed a moment ago"
         (schedule,) = memory.schedules(db, (run.schedule_id,))
@@ -139,16 +146,27 @@ class WaitSweep:
     _began_ms: int | None = None
     _waited_ms: int = 0
     _before: tuple[int, str] | None = None
+    _upstream: FullName | None = None
 
-    def begins_at(self, now_ms: int) -> bool:
-        """Return whether `next_slice` would begin a sweep."""
+    def _begins_at(self, now_ms: int) -> bool:
         return self._before is None and now_ms >= (self._began_ms or now_ms) + INTERVAL_MS
+
+    def next_upstreams(self, db: sqlite3.Connection, now_ms: int) -> list[FullName]:
+        """Return the next schedules that have dependants. Call it before `next_slice`, whose sweeps start its own."""
+        if self._upstream is None and not self._begins_at(now_ms):
+            return []
+        namespace, name = self._upstream or ("", "")
+        found: list[FullName] = []
+        for query in _NEXT_UPSTREAMS:
+            found += db.execute(query, {"namespace": namespace, "name": name, "limit": SLICE_RUNS - len(found)})
+        self._upstream = found[-1] if len(found) == SLICE_RUNS else None
+        return found
 
     def next_slice(self, db: sqlite3.Connection, now_ms: int) -> tuple[list[str], int]:
         """Return the IDs of the runs to examine now, and the time since the previous sweep."""
         if self._before is None:
             self._began_ms = self._began_ms or now_ms
-            if not self.begins_at(now_ms):
+            if not self._begins_at(now_ms):
                 return [], 0
             self._began_ms, self._waited_ms = now_ms, min(now_ms - self._began_ms, 2 * INTERVAL_MS)
             self._before = (now_ms + DEFAULT_WINDOW_MS + 1, "")

@@ -391,7 +391,7 @@ def _require_before_launch(
 
 def _excuse_waits(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, head: Head) -> dict[str, int]:
     """Examine the next slice of the waiting runs if that is due, and return the value of `TurnView.deadlines_ms`."""
-    shortened = shortened_deadlines_ms(db, memory, query.now_ms) if query.waits.begins_at(query.now_ms) else {}
+    shortened = shortened_deadlines_ms(db, memory, query.waits.next_upstreams(db, query.now_ms), query.now_ms)
     run_ids, waited_ms = query.waits.next_slice(db, query.now_ms)
     if not run_ids or head.frozen:
         return shortened
