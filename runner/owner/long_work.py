@@ -10,13 +10,14 @@ from typing import Final
 
 from msgspec import UNSET
 
+from fencepost.cluster.errors import NotApplied
 from fencepost.runner.checkpoint.apply.access.target_scope import ScopeCheck, allows_definition
 from fencepost.runner.checkpoint.ops import Change, Op
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.owner.op_queue import QueuedOp, rows_of
+from fencepost.runner.owner.op_queue import QueuedOp, checked_size, rows_of
 from fencepost.runner.ports import Node
 
 LONG_ROWS: Final = 200
@@ -28,7 +29,11 @@ LONG_REWRITE_ROWS: Final = 10_000
 
 def is_long_check(op: Apply, targets: Sequence[str] | None) -> bool:
     """Return whether to announce the comparison of a whole apply with the stored schedules."""
-    return rows_of(op) >= LONG_ROWS and _allows_definitions(op, targets)
+    try:
+        is_large = rows_of(op) >= LONG_ROWS or checked_size(op) >= LONG_BYTES
+    except NotApplied:  # it fits in no command, but is refused only after its checks
+        is_large = True
+    return is_large and _allows_definitions(op, targets)
 
 
 async def is_long_batch(node: Node, entries: Sequence[QueuedOp], now_ms: int) -> bool:

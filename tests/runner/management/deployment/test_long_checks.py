@@ -20,6 +20,13 @@ async def test_the_steps_that_read_a_whole_large_apply_are_announced(count, dry_
     assert len(owner.node.announced) == windows
 
 
+async def test_the_check_of_a_few_large_definitions_is_announced():
+    owner, _, _ = live_cluster()
+    schedules = [TICK | {"name": f"s{n}", "command": {"argv": [str(n), "x" * 50_000]}} for n in range(3)]
+    assert (await change(owner, "/v1/apply", {"schedules": schedules}, 1)).status == 200
+    assert len(owner.node.announced) == 1
+
+
 @pytest.mark.parametrize("dry_run", ["true", "false"])
 @pytest.mark.parametrize("principal", [VIEWER, TENANT, APP], ids=["role", "namespace", "target"])
 async def test_an_unauthorized_apply_opens_no_window(principal, dry_run, monkeypatch):
