@@ -26,6 +26,7 @@ from bench.scenarios import (
     dry_run,
     each_second,
     election,
+    failed_backlog,
     failover,
     features,
     filtered_lists,
@@ -118,6 +119,7 @@ OPTIONAL_SCENARIOS = (
     "overload",
     "backlog",
     "stalls",
+    "failed-backlog",
     "tls",
     "consoles",
     "console-retained",
@@ -347,6 +349,9 @@ def _measure_failover(options: Namespace, folder: Path) -> None:
     if "failover" in options.scenarios:
         print_line("\n## Failover: the longest delays that users see, in seconds\n")
         failover.run(folder, _builds(options)[0], options.outages)
+    if "failed-backlog" in options.scenarios:
+        print_line(f"\n## Longest stall with a failed job in each of {failed_backlog.NAMESPACES:,} namespaces\n")
+        failed_backlog.run(folder)
     if "worker-kills" in options.scenarios:
         print_line("\n## Unknown runs after worker kills\n")
         worker_kills.run(folder, _builds(options))
