@@ -19,6 +19,7 @@ from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_history
 from fencepost.runner.checkpoint.tables.runs.selection import Selection, page_of_jobs, page_of_newest_jobs
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.worker.protocol import TaskTarget
 
@@ -95,9 +96,9 @@ def fill(db: sqlite3.Connection, jobs: int) -> None:
 def search(db: sqlite3.Connection, title: str) -> None:
     """Follow one of `SEARCHES` to its last page. Raises `Failed` unless it finds `MATCHES` rows."""
     find, selection = SEARCHES[title]
-    rows, cursor = find(db, selection, None, 50)
+    _, rows, cursor = complete(db, find(db, selection, None, 50))
     while cursor is not None:
-        more, cursor = find(db, selection, cursor, 50)
+        _, more, cursor = complete(db, find(db, selection, cursor, 50))
         rows += more
     if len(rows) != MATCHES:
         raise Failed(f"`{title}` found {len(rows)} rows instead of {MATCHES}")

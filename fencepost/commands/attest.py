@@ -358,7 +358,10 @@ def _find_attempt(run: ShowForm, n: int) -> AttemptInFull:
 
 def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[UnknownForm]:
     """Fetch up to `MAX_ATTESTED` commands and tasks of the incarnation; raise `Failure` if there are none."""
-    rows = shell.read(api.unknown(worker=worker, incarnation=incarnation, limit=MAX_ATTESTED))
+    call = api.unknown(worker=worker, incarnation=incarnation, limit=MAX_ATTESTED)
+    listed = shell.client.read_to_limit(call, "after")
+    shell.warn_if_stale(listed)
+    rows = listed.value
     if elsewhere := sum(map(runs_elsewhere, rows)):
         shell.warn(
             f"not covered: {plural(elsewhere, 'pod or remote job', 'pods or remote jobs')} of this incarnation,"

@@ -67,7 +67,7 @@ def fetch_snapshot(client: Client, now_ms: int) -> Snapshot:
     results: list[Result[object]] = []
     client = replace(client, allow_stale=True, on_result=results.append)
     status = client.full_status().value
-    active = client.read(api.runs(state="Active", limit=_ROWS)).value
+    active = client.read_to_limit(api.runs(state="Active", limit=_ROWS), "before").value
     try:
         upcoming = client.read(api.upcoming(limit=_ROWS)).value if status.owner is not None else None
     except Failure:  # only the owner answers this, and the rest is still worth showing

@@ -84,6 +84,7 @@ SMOKE_TESTS = {
     "The examples of the previous release": "upgrades/test_shipped_examples.py::test_the_readme",
     "Commands on standard input": "processes/test_stdin.py::test_stdin_commands_work_end_to_end",
     "These lists": "project/test_tiers.py::test_the_gate_tests_the_promises",
+    "Bounded steps": "runner/management/test_step_growth.py::test_no_step_grows_with_a_backlog",
     "Pods": "worker/pods/test_cluster.py::test_show_logs_cancel_and_attest",
 }
 """One test of each subject that only slow tests cover."""

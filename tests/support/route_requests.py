@@ -1,18 +1,23 @@
-"""Requests for every management route, on a `large_site`. A GET route without an entry is called with no parameters."""
+"""Requests for every management route, on a `large_site`."""
 
 import hashlib
+import re
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
+from unittest.mock import patch
 
 from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.runs.history import RUN_LIMITS
 from fencepost.runner.management.api.status.run_totals import MAX_COUNTED
-from tests.support.large_site import name_of, run_of
-from tests.support.management import OPERATOR, RECOVERY, TENANT
+from tests.support.large_site import name_of, run_of, undoing_changes
+from tests.support.management import OPERATOR, RECOVERY, TENANT, TOKENS
 from tests.support.required import BANK, DAY_MS, JOB, schedule
 from tests.support.step_meter import MAX_SQL_STEPS
 
+CONTRACT = Path(__file__).parents[2] / "contracts/openapi/management.yaml"
 NEWCOMER, NEWCOMER_TOKEN = Principal("w9", INVITED), b"invitation-000000009"
 INVITATION = hashlib.sha256(NEWCOMER_TOKEN).hexdigest()
 FEBRUARY = {"from": "2026-02-01T00:00:00Z", "to": "2026-02-01T00:00:00Z"}
@@ -66,11 +71,38 @@ async def add_other_work(site):
     site.clock.now_ms += 600_000
 
 
-def requests(site):
-    """Return the calls of each route, by method and path."""
+def contract_routes():
+    """Return the method and path of each operation in the management contract. Parsing its YAML takes seconds."""
+    _, _, text = CONTRACT.read_text().partition("\npaths:\n")
+    paths = re.findall(r"^  (/\S*):\n((?:   .*\n|\n)*)", text, re.MULTILINE)
+    return sorted(
+        (each.upper(), path) for path, body in paths for each in re.findall(r"^    (get|post):", body, re.MULTILINE)
+    )
+
+
+@asynccontextmanager
+async def prepared(site, method, path, call):
+    """Yield a function that sends a call and checks its status. The site is restored afterwards."""
+
+    async def send():
+        query = call.query if method == "GET" else call.query | {"because": "test"}
+        key = site.key()
+        reply = await site.voter.ask(method, call.path or path, call.body, principal=call.principal, key=key, **query)
+        assert reply.status == call.status, (method, path, reply.body)
+        return reply
+
+    with undoing_changes(site), patch.dict(TOKENS, {NEWCOMER: NEWCOMER_TOKEN}):
+        for earlier_path, body in call.first:
+            await site.post(earlier_path, body)
+        site.clock.now_ms += call.after_ms
+        yield send
+
+
+def requests(site, size=100):
+    """Return the calls of each route, by method and path. The largest changes have `size` items."""
     return {
         **{("GET", path): calls for path, calls in _reads(site).items()},
-        **{("POST", path): calls for path, calls in (_changes(site) | _recovery(site) | _applies()).items()},
+        **{("POST", path): calls for path, calls in (_changes(site, size) | _recovery(site) | _applies(size)).items()},
     }
 
 
@@ -83,8 +115,12 @@ def _reads(site):
     tenant_steps = status_steps + 9 * sum(min(MAX_COUNTED, each) for each in queries.counts_by_state(site.db).values())
     names = ",".join(f"demo/{name_of('failed', n)}" for n in range(50))
     return {
+        **{path: [get()] for path in ("/healthz", "/readyz", "/v1/owner", "/v1/workers", "/v1/credentials")},
+        **{path: [get()] for path in ("/v1/endpoints", "/v1/notify", "/v1/upcoming", "/v1/unknown", "/v1/backup")},
+        "/v1/jobs": [get()],
+        "/v1/tasks": [get()],
         "/v1/status": [get(OPERATOR, status_steps), get(TENANT, tenant_steps)],
-        "/metrics": [get(TENANT, tenant_steps)],
+        "/metrics": [get(OPERATOR, status_steps), get(TENANT, tenant_steps)],
         "/v1/schedules": [
             get(recent=10),
             get(TENANT, only="troubled"),
@@ -130,8 +166,12 @@ def _reads(site):
     }
 
 
-def _changes(site):
-    failed, late = [run_of(site, "failed", n) for n in range(100)], [run_of(site, "late", n) for n in range(2, 102)]
+def _run_ids(site, kind, numbers):
+    return [run_of(site, kind, n) for n in numbers if site.row(name_of(kind, n))]
+
+
+def _changes(site, size):
+    failed, late = _run_ids(site, "failed", range(100)), _run_ids(site, "late", range(2, 102))
     job, bank = {"namespace": "demo", "id": "j"}, {"namespace": "demo", "name": "bank"}
     spare = (("/v1/apply", {"endpoints": [BANK | {"name": "spare"}]}),)
     return {
@@ -151,7 +191,7 @@ def _changes(site):
         "/v1/resolve/period": [Call(named("missed") | {"period": "2026-02", "outcome": "done"}, status=422)],
         "/v1/resolve/range": [Call(named("missed") | FEBRUARY | {"outcome": "done"})],
         "/v1/jobs": [Call(JOB | {"id": "new"})],
-        "/v1/jobs/batch": [Call({"jobs": [JOB | {"id": f"new-{n}"} for n in range(100)]})],
+        "/v1/jobs/batch": [Call({"jobs": [JOB | {"id": f"new-{n}"} for n in range(size)]})],
         "/v1/jobs/cancel": [Call(job)],
         "/v1/jobs/reschedule": [Call(job | {"delay_ms": 21 * DAY_MS})],
         "/v1/redeliver": [Call({"endpoint": "demo/bank", "since": "2026-01-01T00:00:00Z"}, status=409)],
@@ -187,7 +227,7 @@ def _recovery(site):
     return {path: [Call(body, principal=RECOVERY)] for path, body in bodies.items()}
 
 
-def _applies():
+def _applies(size):
     def applying(*schedules, **query):
         return Call({"schedules": schedules}, query)
 
@@ -201,11 +241,11 @@ def _applies():
             applying(
                 *(
                     customer("new", n, cron=None, triggers=[{"cron": f"{n} {day} {day} * *"} for day in range(1, 17)])
-                    for n in range(5)
+                    for n in range(size // 20 or 1)
                 )
             ),
-            applying(*(customer("failed", n) for n in range(20))),
-            applying(*(customer("late", n, cron="0 0 2 * *") for n in range(20))),
+            applying(*(customer("failed", n) for n in range(size // 5 or 1))),
+            applying(*(customer("late", n, cron="0 0 2 * *") for n in range(size // 5 or 1))),
             applying(customer("failed", 0, cron="0 0 2 * *"), dry_run="true"),
         ]
     }

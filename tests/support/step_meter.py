@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from unittest.mock import patch
 
@@ -107,8 +107,8 @@ def yielding_after_each_read(management):
 
 
 @contextmanager
-def metering(site):
-    """Measure what happens on a `Site`. Work yields where it would on a voter whose every read used up its time."""
+def yielding(site):
+    """Let work on a `Site` yield where it would on a voter whose every read used up its time."""
     submit = site.live.submit
 
     async def submit_in_own_step(op):
@@ -117,7 +117,11 @@ def metering(site):
         await asyncio.sleep(0)
         return result
 
-    with ExitStack() as stack:
-        stack.enter_context(patch.object(site.live, "submit", submit_in_own_step))
-        stack.enter_context(yielding_after_each_read(site.voter.management))
-        yield stack.enter_context(metering_tables(site.db))
+    with patch.object(site.live, "submit", submit_in_own_step), yielding_after_each_read(site.voter.management):
+        yield
+
+
+@contextmanager
+def metering(site):
+    with yielding(site), metering_tables(site.db) as meter:
+        yield meter

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access.events import ALL_EVENTS, fact_of
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.management.api.access.event_routes import list_events
 from fencepost.runner.management.forms.fact_text import describe_event, evidence_lines
 from fencepost.worker.protocol import CannotTell
@@ -55,13 +56,15 @@ def test_a_viewer_sees_no_evidence_in_facts(driver):
     driver.report(CannotTell, run_id, evidence="hunter2")
     driver.attest(run_id, statement="hunter2", evidence="hunter2", despite="hunter2")
     for role, sees in (("operator", True), ("viewer", False)):
-        assert ("hunter2" in repr([*list_events(driver.db, Principal("p", role), None, None, 99).rows])) is sees
+        page = complete(driver.db, list_events(driver.db, Principal("p", role), None, None, 99))
+        assert ("hunter2" in repr(page.rows)) is sees
 
 
 def test_a_tenant_sees_the_changes_of_its_namespace_only(driver):
     driver.apply(spec(jitter_ms=5), spec("demo", namespace="other"), endpoints=(rows.endpoint(),))
     driver.do(SetDrained(driver.operation(), "demo/copy", drained=True))
-    page = list_events(driver.db, Principal("p", "operator", namespaces=frozenset({"demo"})), None, None, 99)
+    tenant = Principal("p", "operator", namespaces=frozenset({"demo"}))
+    page = complete(driver.db, list_events(driver.db, tenant, None, None, 99))
     assert [each.fact for each in page.rows] == [
         Fact("schedule", namespace="demo", name="tick", keys=("jitter",)),
         Fact("endpoint", namespace="demo", name="ledger"),

@@ -33,7 +33,9 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
     The `top` parameter pins an open page to its attempt, so that the attest button never switches to another.
     """
     status = await ctx.full_status()
-    fetched = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
+    fetched = await ctx.search(
+        api.unknown(limit=ROWS), "after", fresh_s=SLOW_REFRESH_S, version=status and status.unresolved
+    )
     rows = sorted(fetched.rows, key=lambda row: (row.released, row.since or ""))
     run_id, attempt = _requested_attempt(ctx.params)
     chosen = _find_attempt(run_id, attempt, rows)
@@ -73,7 +75,7 @@ async def _describe_other_work(ctx: PageContext, row: UnknownForm) -> str | None
         return None
     if stop_checks.kind_of_check(row) == COMMAND:  # it can be killed by itself
         return None
-    active = await ctx.read(stop_checks.other_work_call(row.worker), fresh_s=SLOW_REFRESH_S)
+    active = await ctx.search(stop_checks.other_work_call(row.worker), fresh_s=SLOW_REFRESH_S)
     return stop_checks.describe_other_work(row.worker, active.rows)
 
 

@@ -183,7 +183,11 @@ class ScheduleFollower:
 
     def _fetch_runs(self, *states: str) -> list[RunForm]:
         """Fetch the newest runs in these states, except for webhooks. Raises Failure."""
-        rows = [row for state in states for row in self._client.read(api.runs(state=state, limit=MAX_RUNS)).value]
+        rows = [
+            row
+            for state in states
+            for row in self._client.read_to_limit(api.runs(state=state, limit=MAX_RUNS), "before").value
+        ]
         return [row for row in rows if isinstance(row, RunForm) and not row.endpoint]
 
     def _fetch_task_names(self, rows: Sequence[RunForm]) -> dict[str, str]:
@@ -192,7 +196,7 @@ class ScheduleFollower:
         by_schedule = {each.schedule_id: each.task for each in schedules if each.task}
         names = {row.run_id: by_schedule[row.schedule_id] for row in rows if row.schedule_id in by_schedule}
         for state in {row.state for row in rows if is_of_job(row)}:
-            jobs = self._client.read(api.jobs(limit=MAX_RUNS).with_query(state=state)).value
+            jobs = self._client.read_to_limit(api.jobs(limit=MAX_RUNS).with_query(state=state), "after").value
             names |= {job.run_id: job.task for job in jobs if job.run_id and job.task}
         return names
 
@@ -366,7 +370,7 @@ class ScheduleFollower:
             print_task_output: prints the worker's new output, and returns the IDs of all runs whose failure it showed.
         """
         with suppress(Failure):  # retried at the next poll
-            rows = self._client.read(api.runs(since=self._since, limit=MAX_RUNS)).value
+            rows = self._client.read_to_limit(api.runs(since=self._since, limit=MAX_RUNS), "before").value
             self._queue_changed_runs()
             # The list has only the newest runs: not a backfill, a run that started earlier, or most of a large batch.
             for run_id in list(islice(self._changed_runs, MAX_RUNS)):  # bounded, so that a reload need not wait

@@ -75,9 +75,9 @@ def _count_entries(db: sqlite3.Connection, scan: Scan, limit: int) -> int:
 
 @contextmanager
 def reading_keys(
-    db: sqlite3.Connection, scan: Scan, columns: Sequence[str], *, descending: bool
+    db: sqlite3.Connection, scan: Scan, columns: Sequence[str], *, descending: bool, others: Sequence[Key] = ()
 ) -> Iterator[Iterator[Key]]:
-    """Merge the keys of a scan's ranges lazily, so that the cost follows the keys taken."""
+    """Merge the keys of a scan's ranges and the sorted `others` lazily, so that the cost follows the keys taken."""
     order = ", ".join(f"{column} DESC" if descending else column for column in columns)
     with ExitStack() as stack:
         cursors = []
@@ -85,4 +85,4 @@ def reading_keys(
             rows = f"{each.source} {each.join} WHERE {each.seek} AND {each.rest}"
             cursor = db.execute(f"SELECT {', '.join(columns)} FROM {rows} ORDER BY {order}", each.values)
             cursors.append(stack.enter_context(closing(cursor)))
-        yield (key for key, _ in groupby(heapq.merge(*cursors, reverse=descending)))  # ranges may overlap
+        yield (key for key, _ in groupby(heapq.merge(others, *cursors, reverse=descending)))  # ranges may overlap

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Head
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.api.bulk.batch_budget import BatchBudget
 from fencepost.runner.management.api.deployment.refusal_reports import RefusalReports
 from fencepost.runner.owner.epoch_history import RollbackReport
@@ -299,4 +300,8 @@ class Voter(Protocol):
 
     async def confirm_leadership(self) -> bool:
         """Return whether this voter still leads. If so, its tables contain every committed change."""
+        ...
+
+    async def scan[T](self, principal: Principal, search: Sliced[T]) -> T:
+        """Run the slices of a search within a credential's share of the event loop."""
         ...

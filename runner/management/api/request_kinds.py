@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Self
+from typing import Any, Self
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.ports import Clock
@@ -18,14 +18,11 @@ from fencepost.runner.management.api.ports import JoinConfig, Member, Owner, Vot
 from fencepost.runner.management.deployment.footprint import Footprint
 from fencepost.runner.workers.fleet import Fleet
 
-CHEAP_ROWS_PER_STEP: Final = 200
-"""Runs or events converted between yields to the event loop; each takes microseconds."""
-
 NewId = Callable[[], str]
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class Page[F = object]:
     """One page of a list.
 
     Attributes:
@@ -34,7 +31,7 @@ class Page:
         rows_per_step: rows evaluated between yields to the event loop.
     """
 
-    rows: Iterable[object]
+    rows: Iterable[F]
     next: str | None
     rows_per_step: int = 20  # a row may cost some milliseconds (a rare date)
 

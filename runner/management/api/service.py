@@ -256,6 +256,9 @@ class Management:
         """Return a reader that charges its work to this principal."""
         return Reader(ReadContext(self.node, self.clock, self.owner), self.read_budget, principal.account, self.log_url)
 
+    async def scan[T](self, principal: Principal, search: Sliced[T]) -> T:
+        return await self.reader(principal).scan(search)
+
     async def _resolve_deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
         """Compute a deferred change from the current state.
 
@@ -366,7 +369,7 @@ class Management:
                 lambda db: advise(Commit.read_only(db, 0, version), {**result.detail, **fields})
             )
         if result.kind == "done" and isinstance(op, NOTED_OPS):
-            notes = await self.reader(principal).scan(notes_on(op, result.detail))
+            notes = await self.scan(principal, notes_on(op, result.detail))
             fields |= {"notes": notes} if notes else {}
         return fields
 

@@ -151,7 +151,7 @@ async def test_an_unfinished_search_is_not_shown_as_empty(monkeypatch):
     fail_jobs(driver, 5)
     monkeypatch.setattr("fencepost.runner.checkpoint.tables.runs.selection.MAX_EXAMINED", 1)
     monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)
-    monkeypatch.setattr("fencepost.runner.management.api.access.event_routes.MAX_ROWS", 1)
+    monkeypatch.setattr("fencepost.runner.management.api.access.event_routes.SLICE_ROWS", 1)
     searches = ["jobs?host=x", "runs?host=x", "changes?schedule=ops/none", "act/rerun-all?host=x"]
     async with console(incident.voters(driver.db)) as site:
         await site.sign_in()

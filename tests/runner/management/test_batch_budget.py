@@ -2,17 +2,21 @@
 
 import asyncio
 from collections import Counter
+from unittest.mock import patch
 
 import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.management.api import service
+from fencepost.runner.management.api.bulk import batches
 from fencepost.runner.management.api.bulk.batch_budget import BatchBudget, cost_of
 from fencepost.worker.protocol import Finish
+from tests.support import backlogs
 from tests.support.live_management import change, claim_and_admit, live_cluster
 from tests.support.management import TOKENS, decoded
 from tests.support.occurrences import ScheduleDriver
+from tests.support.required import Site
 
 
 async def run_ready_tasks():
@@ -193,3 +197,14 @@ async def test_bulk_actions_wait_for_one_commit_unless_they_share_a_key_or_a_run
     assert together == len(unrelated)
     assert [each["refusal"] for each in results[:6]] == [None] * 6
     assert (results[4]["state"], results[4]["again"]) == (results[0]["state"], True)
+
+
+async def test_a_bulk_change_reaches_the_owner_in_short_parts_and_in_order(monkeypatch):
+    monkeypatch.setattr(batches, "OPS_PER_STEP", 2)
+    site = Site()
+    run_ids = await backlogs.submit(site, ({"id": f"j{n}"} for n in range(5)))
+    with patch.object(site.live, "submit_all", wraps=site.live.submit_all) as submit_all:
+        results = (await site.post("/v1/cancel/batch", {"run_ids": run_ids}))["results"]
+    parts = [[op.run_id for op in call.args[0]] for call in submit_all.call_args_list]
+    assert parts == [run_ids[:2], run_ids[2:4], run_ids[4:]]
+    assert [(each["run_id"], each["state"]) for each in results] == [(each, "Cancelled") for each in run_ids]

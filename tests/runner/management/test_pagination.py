@@ -92,7 +92,8 @@ async def test_inserts_between_pages_do_not_shift_later_rows() -> None:
 async def test_events_continue_after_the_cursor_and_skip_rows_hidden_from_a_tenant(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.access.event_routes.MAX_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.access.event_routes.SLICE_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)
     voter, _ = cluster()
     filled(voter)
     parts = await pages(voter, "/v1/events", limit="3")
@@ -118,7 +119,9 @@ async def test_other_attempts_do_not_shorten_a_page_of_the_unknown_list() -> Non
 
 
 @pytest.mark.parametrize("path", ["/v1/events", "/v1/runs"])
-async def test_a_list_takes_as_many_statements_for_many_rows_as_for_few(path: str) -> None:
+async def test_a_list_takes_as_many_statements_for_many_rows_as_for_few(path: str, monkeypatch) -> None:
+    monkeypatch.setattr("fencepost.runner.management.api.full_pages.ROWS_PER_STEP", 1_000)
+
     async def statements(count: int) -> int:
         voter, _ = cluster()
         filled(voter, count)

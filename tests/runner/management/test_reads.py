@@ -13,6 +13,7 @@ from fencepost.runner.schedule_spec import Cron
 from tests.support.incident import build_incident, voters
 from tests.support.inserted_rows import insert_attempt, insert_event, insert_run, insert_schedule, spec
 from tests.support.management import NOW_MS, RECOVERY, TENANT, TOKENS, Voter, cluster, decoded, insert_row
+from tests.support.step_meter import yielding_after_each_read
 
 ROWS_AT_ONCE = Page((), None).rows_per_step
 
@@ -405,7 +406,8 @@ async def test_a_long_schedule_list_is_computed_in_slices(monkeypatch: pytest.Mo
             asyncio.get_running_loop().call_soon(beat)
 
     asyncio.get_running_loop().call_soon(beat)
-    listed = decoded(await voter.ask("GET", "/v1/schedules"))
+    with yielding_after_each_read(voter.management):
+        listed = decoded(await voter.ask("GET", "/v1/schedules"))
     assert [row["name"] for row in listed] == [f"s{n:03}" for n in range(3 * ROWS_AT_ONCE)]
     assert max(after - before for before, after in pairwise(beats)) <= ROWS_AT_ONCE
     assert beats[0] <= ROWS_AT_ONCE

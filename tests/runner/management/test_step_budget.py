@@ -33,9 +33,9 @@ from fencepost.runner.owner.stranded import SLICE_ROWS, Survey
 from fencepost.runner.owner.turn_view import MAX_CLOSING
 from tests.support.failing_work import find_failures
 from tests.support.large_site import large_site, name_of, run_of, undoing_changes
-from tests.support.management import OPERATOR, RECOVERY, TOKENS, decoded
+from tests.support.management import OPERATOR, RECOVERY, decoded
 from tests.support.required import DAY_MS, schedule
-from tests.support.route_requests import NEWCOMER, NEWCOMER_TOKEN, Call, add_other_work, requests
+from tests.support.route_requests import add_other_work, contract_routes, prepared, requests
 from tests.support.step_meter import MAX_CALENDAR_SEARCHES, MAX_SQL_STEPS, metering
 
 CUSTOMERS = {"healthy": 1_000, "paused": 2_000, "failed": 4_000, "missed": 500, "late": 4_000}
@@ -56,31 +56,22 @@ def shared_site(request):
 
 @pytest.fixture
 def site(shared_site):
-    with undoing_changes(shared_site), patch.dict(TOKENS, {NEWCOMER: NEWCOMER_TOKEN}):
+    with undoing_changes(shared_site):
         yield shared_site
 
 
-@pytest.mark.parametrize(("method", "path"), sorted(MANAGEMENT))
+@pytest.mark.parametrize(("method", "path"), contract_routes())
 async def test_no_route_exceeds_the_budget_of_a_step(site, method, path):
-    calls = requests(site).get((method, path), [Call()] if method == "GET" else [])
-    assert calls, f"add a request for {method} {path} to tests/support/route_requests.py"
-    for call in calls:
-        with undoing_changes(site):
-            for earlier_path, body in call.first:
-                await site.post(earlier_path, body)
-            site.clock.now_ms += call.after_ms
-            query = call.query if method == "GET" else call.query | {"because": "test"}
+    for call in requests(site)[method, path]:
+        async with prepared(site, method, path, call) as send:
             with metering(site) as meter:
-                reply = await site.voter.ask(
-                    method, call.path or path, call.body, principal=call.principal, key=site.key(), **query
-                )
-            assert reply.status == call.status, reply.body
-            meter.assert_within_budget(f"{method} {path} {call.query}", call.max_sql_steps)
+                await send()
+        meter.assert_within_budget(f"{method} {path} {call.query}", call.max_sql_steps)
 
 
 def test_every_route_and_no_other_is_enumerated(site):
     served = {(each.method, each.path) for each in management_routes(site.voter.management)}
-    assert set(requests(site)) <= served == set(MANAGEMENT)
+    assert set(requests(site)) == set(contract_routes()) == served == set(MANAGEMENT)
 
 
 def count_customers(site, kind):

@@ -4,14 +4,23 @@ import json
 import sqlite3
 from dataclasses import replace
 from typing import Final
+from uuid import UUID
 
 from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
-from fencepost.runner.checkpoint.tables.runs.selection import MAX_EXAMINED, Selection, matching_runs, page_of_runs
+from fencepost.runner.checkpoint.tables.runs.selection import (
+    MAX_EXAMINED,
+    Found,
+    Selection,
+    matching_runs,
+    namespaces_of,
+    page_of_runs,
+)
 from fencepost.runner.checkpoint.tables.schema import SPEC_TASK
+from fencepost.runner.checkpoint.tables.slices import Sliced, complete
 
 MIN_EXAMINED: Final = 200
 """Entries of outstanding work per search, so that a short page with a narrow filter needs few searches."""
@@ -19,17 +28,24 @@ MIN_EXAMINED: Final = 200
 
 def page_of_history(
     db: sqlite3.Connection, selection: Selection, before: RunCursor | None, limit: int
-) -> tuple[list[Run | SkipRange], RunCursor | None]:
+) -> Sliced[Found[Run | SkipRange, RunCursor]]:
     """Return matching runs and skip ranges, newest first, and the next page's `before`."""
-    run_ids, last_id = page_of_runs(db, selection, None if before is None else before.first_run_id, limit)
-    last_run = None if last_id is None else queries.run(db, last_id)
-    reached = None if last_run is None else RunCursor.of(last_run)
+    db, run_ids, last_id = yield from page_of_runs(
+        db, selection, None if before is None else before.first_run_id, limit
+    )
+    reached = None if last_id is None else _cursor_at(db, last_id)
     rows: list[Run | SkipRange] = [*queries.runs_by_id(db, run_ids)]
     if _includes_ranges(selection):
         ranges = _skip_ranges(db, selection, before, limit)
         rows += [each for each in ranges if reached is None or RunCursor.of(each) > reached]
     rows = sorted(rows, key=RunCursor.of, reverse=True)[:limit]
-    return rows, RunCursor.of(rows[-1]) if len(rows) == limit else reached
+    return Found(db, rows, RunCursor.of(rows[-1]) if len(rows) == limit else reached)
+
+
+def _cursor_at(db: sqlite3.Connection, run_id: str) -> RunCursor:
+    """The run may have been pruned since an earlier slice found it. Its ID starts with its time."""
+    run = queries.run(db, run_id)
+    return RunCursor(UUID(run_id).int >> 80, 1, run_id) if run is None else RunCursor.of(run)
 
 
 def page_of_outstanding(
@@ -38,9 +54,9 @@ def page_of_outstanding(
     """Return matching outstanding runs and skip ranges, oldest first, and the cursor of the next page."""
     schedule = None if selection.schedule_id is None else queries.schedule(db, selection.schedule_id)
     if schedule is not None and schedule.spec.is_job:  # it has one run, and its entry is under its task
-        return page_of_history(db, selection, None, limit)[0], None
+        return complete(db, page_of_history(db, selection, None, limit)).rows, None
     examined = min(max(limit, MIN_EXAMINED), MAX_EXAMINED)
-    keys = outstanding_rows.oldest(db, selection.namespaces, examined, after=after, work=selection.schedule_id)
+    keys = outstanding_rows.oldest(db, namespaces_of(db, selection), examined, after=after, work=selection.schedule_id)
     run_ids = matching_runs(db, selection, [key.id for key in keys if key.rank])
     rows: list[Run | SkipRange] = []
     for key in keys:

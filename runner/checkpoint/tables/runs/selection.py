@@ -3,16 +3,19 @@
 A page takes its candidates from the narrowest index that covers them, and tests each against all filters. It examines a
 bounded number, so it can be empty and yet have a successor. Candidates, and therefore cursors, come only from the
 selection's namespaces or schedule. Pages follow an order that no change of state affects.
+
+Most indexes begin with the namespace, so a search of many namespaces takes several slices.
 """
 
 # ruff: noqa: S608 -- statements are built from this module's constants
 
 import json
 import sqlite3
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner.checkpoint.records import BACKFILLED, RunState
@@ -31,11 +34,13 @@ from fencepost.runner.checkpoint.tables.schema import (
     RUN_TASK,
     SPEC_TASK,
 )
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.checkpoint.tables.status.failure_times import FAILURE_OR_DUE_MS, find_candidates
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, job_name
 
 MAX_EXAMINED: Final = 2_000
 """Candidates per page."""
+NAMESPACES_PER_SLICE: Final = 100
 _LAST: Final = "\x7f"
 """Sorts after every run ID and name, which are printable ASCII without spaces."""
 
@@ -89,6 +94,14 @@ _NAMES: Final = "schedules.name >= :first_name AND schedules.name < :prefix || c
 _TIMES: Final = f"{IS_JOB} AND watermark_ms >= :first_ms AND (watermark_ms, schedules.schedule_id) < (:end_ms, :end_id)"
 _BY_NAME: Final = "schedules INDEXED BY sqlite_autoindex_schedules_2"
 """SQL: the index of `UNIQUE (namespace, name)`."""
+_NAMESPACES: Final = "SELECT namespace FROM stored WHERE namespace >= ? ORDER BY namespace LIMIT ?"
+_NEXT_RESCHEDULING: Final = (
+    f"SELECT MIN(namespace) FROM runs INDEXED BY runs_rescheduled WHERE {RESCHEDULED} AND namespace"
+)
+_RESCHEDULING_NAMESPACES: Final = f"""
+    WITH RECURSIVE found (name) AS (
+        {_NEXT_RESCHEDULING} >= ? UNION ALL SELECT ({_NEXT_RESCHEDULING} > name) FROM found WHERE name IS NOT NULL
+    ) SELECT name FROM found WHERE name IS NOT NULL LIMIT ?"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,52 +162,103 @@ class Selection:
         return condition or "TRUE", values | {"prefix": job_name(self.prefix or "")}
 
 
+class Found[R, C](NamedTuple):
+    """The result of a search. Its rows match in the current slice, whose connection is `db`."""
+
+    db: sqlite3.Connection
+    rows: list[R]
+    cursor: C | None
+
+
+class _Order(NamedTuple):
+    """A list's key, and the SQL that joins the row of the key's last column."""
+
+    columns: tuple[str, ...]
+    rows: str
+    is_descending: bool
+
+
+_NEWEST_RUNS: Final = _Order(("runs.run_id",), _LISTED_RUNS, is_descending=True)
+_OLDEST_RUNS: Final = _NEWEST_RUNS._replace(is_descending=False)
+_NEWEST_JOBS: Final = _Order(("watermark_ms", "schedules.schedule_id"), _LISTED_JOBS, is_descending=True)
+_JOBS_BY_NAME: Final = _Order(
+    ("schedules.namespace", "schedules.name", "schedules.schedule_id"), _LISTED_JOBS, is_descending=False
+)
+
+
 def page_of_runs(
     db: sqlite3.Connection, selection: Selection, before: str | None, limit: int
-) -> tuple[list[str], str | None]:
+) -> Sliced[Found[str, str]]:
     """Return the IDs of matching runs, newest first, and the next page's `before`."""
-    due, failed = _split_by_failure(db, selection, "runs.run_id < :before", before=before or _LAST)
-    scan = choose_scan(db, _run_scans(db, due, before=before or _LAST)).including(failed)
-    with reading_keys(db, scan, ("runs.run_id",), descending=True) as keys:
-        found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
-    return found, None if last is None else last[0]
+    scan_of = partial(_choose_run_scan, selection, "runs.run_id < :before", {"before": before or _LAST})
+    db, found, last = yield from _search(db, selection, _NEWEST_RUNS, scan_of, limit)
+    return Found(db, found, None if last is None else last[0])
 
 
 def page_of_oldest_runs(
     db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
-) -> tuple[list[str], str | None]:
+) -> Sliced[Found[str, str]]:
     """Return the IDs of matching runs, oldest first, and the next page's `after`."""
-    due, failed = _split_by_failure(db, selection, "runs.run_id > :after", after=after or "")
-    scan = choose_scan(db, _run_scans(db, due, after=after or "")).including(failed)
-    with reading_keys(db, scan, ("runs.run_id",), descending=False) as keys:
-        found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
-    return found, None if last is None else last[0]
+    scan_of = partial(_choose_run_scan, selection, "runs.run_id > :after", {"after": after or ""})
+    db, found, last = yield from _search(db, selection, _OLDEST_RUNS, scan_of, limit)
+    return Found(db, found, None if last is None else last[0])
 
 
 def page_of_jobs(
     db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
-) -> tuple[list[str], str | None]:
+) -> Sliced[Found[str, str]]:
     """Return the schedule IDs of matching one-off jobs by namespace and name, and the next `after`, NAMESPACE/NAME."""
     namespace, _, name = (after or "").partition("/")
     unread = f"{IS_JOB} AND (schedules.namespace, schedules.name) > (:namespace, :name)"
-    due, failed = _split_by_failure(db, selection, unread, namespace=namespace, name=name)
-    scan = choose_scan(db, _job_scans(due, _job_bounds(db, due, after=after or ""), by_name=True)).including(failed)
-    columns = ("schedules.namespace", "schedules.name", "schedules.schedule_id")
-    with reading_keys(db, scan, columns, descending=False) as keys:
-        found, last = _take_matches(db, selection, _LISTED_JOBS, keys, limit)
-    return found, None if last is None else "/".join(last[:2])
+
+    def scan_of(db: sqlite3.Connection, namespaces: Sequence[str]) -> Scan:
+        due, failed = _split_by_failure(db, selection, namespaces, unread, namespace=namespace, name=name)
+        scans = _job_scans(due, _job_bounds(due, namespaces, after=after or ""), by_name=True)
+        return choose_scan(db, scans).including(failed)
+
+    db, found, last = yield from _search(db, selection, _JOBS_BY_NAME, scan_of, limit, namespace)
+    return Found(db, found, None if last is None else "/".join(last[:2]))
 
 
 def page_of_newest_jobs(
     db: sqlite3.Connection, selection: Selection, before: DueCursor | None, limit: int
-) -> tuple[list[str], DueCursor | None]:
+) -> Sliced[Found[str, DueCursor]]:
     """Return the schedule IDs of matching one-off jobs, latest due time first, and the next page's `before`."""
     end = before or DueCursor(MAX_TIMESTAMP_MS + 1, "")
-    due, failed = _split_by_failure(db, selection, _TIMES, first_ms=0, end_ms=end.due_ms, end_id=end.schedule_id)
-    scan = choose_scan(db, _job_scans(due, _job_bounds(db, due, before=before), by_name=False)).including(failed)
-    with reading_keys(db, scan, ("watermark_ms", "schedules.schedule_id"), descending=True) as keys:
-        found, last = _take_matches(db, selection, _LISTED_JOBS, keys, limit)
-    return found, None if last is None else DueCursor(*last)
+    unread = {"first_ms": 0, "end_ms": end.due_ms, "end_id": end.schedule_id}
+
+    def scan_of(db: sqlite3.Connection, namespaces: Sequence[str]) -> Scan:
+        due, failed = _split_by_failure(db, selection, namespaces, _TIMES, **unread)
+        scans = _job_scans(due, _job_bounds(due, namespaces, before=before), by_name=False)
+        return choose_scan(db, scans).including(failed)
+
+    db, found, last = yield from _search(db, selection, _NEWEST_JOBS, scan_of, limit)
+    return Found(db, found, None if last is None else DueCursor(*last))
+
+
+def _search(
+    db: sqlite3.Connection,
+    selection: Selection,
+    order: _Order,
+    scan_of: Callable[[sqlite3.Connection, Sequence[str]], Scan],
+    limit: int,
+    first_namespace: str = "",
+) -> Sliced[Found[str, Key]]:
+    """Gather the first candidates of all namespaces, and test them in the last slice."""
+    gathered, kept = list[Key](), max(limit, SLICE_ROWS)
+    while True:
+        namespaces = _namespaces_from(db, selection, order, first_namespace, NAMESPACES_PER_SLICE + 1)
+        is_last = len(namespaces) <= NAMESPACES_PER_SLICE
+        scan = scan_of(db, namespaces[:NAMESPACES_PER_SLICE])
+        with reading_keys(db, scan, order.columns, descending=order.is_descending, others=gathered) as keys:
+            if is_last and len(gathered) < kept:  # no candidate was dropped
+                return Found(db, *_take_matches(db, selection, order.rows, keys, limit))
+            gathered = list(islice(keys, kept))
+        if is_last or (order is _JOBS_BY_NAME and len(gathered) >= limit):
+            found, last = _take_matches(db, selection, order.rows, iter(gathered), limit)
+            return Found(db, found, last or gathered[-1])
+        first_namespace = namespaces[-1]
+        db = yield
 
 
 def matching_runs(db: sqlite3.Connection, selection: Selection, run_ids: Sequence[str]) -> set[str]:
@@ -222,20 +286,31 @@ def _take_matches(
     return found, None
 
 
-def _namespaces(db: sqlite3.Connection, selection: Selection) -> list[str]:
-    if selection.namespaces is None:
-        return [each for (each,) in db.execute("SELECT namespace FROM stored")]
-    return sorted(selection.namespaces)
+def _namespaces_from(db: sqlite3.Connection, selection: Selection, order: _Order, first: str, limit: int) -> list[str]:
+    """Return the next of the namespaces in which a search reads index ranges of their own."""
+    if (namespaces := namespaces_of(db, selection)) is not None:
+        return sorted(each for each in namespaces if each >= first)[:limit]
+    has_own_index = selection.outstanding or selection.by_failure or (selection.task, selection.prefix) != (None, None)
+    query = _NAMESPACES if has_own_index or order.rows == _LISTED_JOBS else _RESCHEDULING_NAMESPACES
+    return [each for (each,) in db.execute(query, (first, limit))]
+
+
+def namespaces_of(db: sqlite3.Connection, selection: Selection) -> Collection[str] | None:
+    """Return the namespaces that can have matches; None for all."""
+    if selection.namespaces is not None or selection.schedule_id is None:
+        return selection.namespaces
+    query = "SELECT namespace FROM schedules WHERE schedule_id = ?"
+    return [each for (each,) in db.execute(query, (selection.schedule_id,))]
 
 
 def _split_by_failure(
-    db: sqlite3.Connection, selection: Selection, past_cursor: str, **cursor: object
+    db: sqlite3.Connection, selection: Selection, namespaces: Sequence[str], past_cursor: str, **cursor: object
 ) -> tuple[Selection, list[IndexRange]]:
     """Return the selection to scan by due time, and the further candidates that `by_failure` needs."""
     if not selection.by_failure or selection.since_ms is None:
         return selection, []
     until_ms = MAX_TIMESTAMP_MS if selection.until_ms is None else selection.until_ms
-    run_ids = find_candidates(db, set(_namespaces(db, selection)), selection.since_ms, until_ms, MAX_SORTED)
+    run_ids = find_candidates(db, set(namespaces), selection.since_ms, until_ms, MAX_SORTED)
     if run_ids is None:  # too many to sort for each page, so the pages go on through all earlier work
         return replace(selection, since_ms=None), []
     source = f"json_each(:ids) AS listed CROSS JOIN {_LISTED_RUNS}"
@@ -243,7 +318,14 @@ def _split_by_failure(
     return selection, [IndexRange(source, f"({past_cursor}) IS TRUE", {**cursor, "ids": json.dumps(sorted(run_ids))})]
 
 
-def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "", before: str = _LAST) -> list[Scan]:
+def _choose_run_scan(
+    selection: Selection, past_cursor: str, cursor: Mapping[str, str], db: sqlite3.Connection, namespaces: Sequence[str]
+) -> Scan:
+    due, failed = _split_by_failure(db, selection, namespaces, past_cursor, **cursor)
+    return choose_scan(db, _run_scans(due, namespaces, **cursor)).including(failed)
+
+
+def _run_scans(selection: Selection, namespaces: Sequence[str], *, after: str = "", before: str = _LAST) -> list[Scan]:
     """Return the ways to find a selection's runs between two IDs, the likely narrowest first."""
     since_ms, until_ms, values = selection.since_ms, selection.until_ms, selection.sql()[1]
     next_id = f"{after} "  # sorts between `after` and any later ID
@@ -255,8 +337,7 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "",
         "end_id": before if until_ms is None else min(before, RunCursor(until_ms + 1, 0, "").first_run_id),
     }
     has_times = since_ms is not None or until_ms is not None
-    is_per_namespace = has_times or selection.needs_run or selection.outstanding or selection.namespaces is not None
-    scopes = [values | {"namespace": each} for each in _namespaces(db, selection)] if is_per_namespace else []
+    scopes = [values | {"namespace": each} for each in namespaces]
     due = f"namespace = :namespace AND {RESCHEDULED} AND triggered_ms {_WITHIN}"
     # These ranges are sorted for each page, but keep only the runs that were rescheduled across a time bound.
     rescheduled = [
@@ -300,17 +381,16 @@ def _outstanding_scans(
 
 
 def _job_bounds(
-    db: sqlite3.Connection, selection: Selection, after: str = "", before: DueCursor | None = None
+    selection: Selection, namespaces: Sequence[str], after: str = "", before: DueCursor | None = None
 ) -> list[dict[str, object]]:
-    """Return the selection's values with those of `_NAMES` and `_TIMES`, for each namespace that is left to search."""
+    """Return the selection's values with those of `_NAMES` and `_TIMES`, for each of these namespaces."""
     end = DueCursor(1 + (MAX_TIMESTAMP_MS if selection.until_ms is None else selection.until_ms), "")
     end = min(end, before or end)
     values = selection.sql()[1] | {"first_ms": selection.since_ms or 0, "end_ms": end.due_ms, "end_id": end.schedule_id}
     prefix, (namespace, _, name) = job_name(selection.prefix or ""), after.partition("/")
     return [
         values | {"namespace": each, "first_name": max(prefix, f"{name} ") if each == namespace else prefix}
-        for each in _namespaces(db, selection)
-        if each >= namespace
+        for each in namespaces
     ]
 
 

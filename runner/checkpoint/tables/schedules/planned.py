@@ -1,13 +1,16 @@
 """Lists the namespaces with enabled schedules or retained jobs per pool and target kind, with one index seek each."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
+from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from fencepost.runner.checkpoint.tables.schema import IS_JOB, PLANNED, WORK_SCOPE
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced, advance
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol.kinds import Kind, kind_of, required_capability
 
@@ -44,14 +47,18 @@ def need_of(spec: ScheduleSpec) -> Need:
 
 
 class KnownScopes:
-    """Keeps the result of `scopes_with_work` between turns."""
+    """Keeps the result of `scan_scopes` between turns. Each turn reads at most one slice of the next result."""
 
     def __init__(self) -> None:
         self._scopes, self._until_ms = frozenset[WorkScope](), 0
+        self._scan: Sliced[frozenset[WorkScope]] | None = None
 
     def read(self, db: sqlite3.Connection, now_ms: int) -> frozenset[WorkScope]:
-        if now_ms >= self._until_ms:
-            self._scopes, self._until_ms = frozenset(scopes_with_work(db)), now_ms + MAX_AGE_MS
+        if self._scan is None and now_ms >= self._until_ms:
+            self._scan, self._until_ms = scan_scopes(), now_ms + MAX_AGE_MS
+            advance(self._scan, None)
+        if self._scan is not None and isinstance(result := advance(self._scan, db), tuple):
+            self._scopes, self._scan = result[0], None
         return self._scopes
 
     def invalidate(self, unless_known: WorkScope | None = None) -> None:
@@ -68,19 +75,36 @@ def group_namespaces(scopes: frozenset[WorkScope]) -> Mapping[tuple[str, Kind], 
     return {key: frozenset(namespaces) for key, namespaces in found.items()}
 
 
-def scopes_with_work(db: sqlite3.Connection) -> tuple[WorkScope, ...]:
+def scan_scopes() -> Sliced[frozenset[WorkScope]]:
     """Return each combination of pool, kind and namespace that has an enabled schedule or a retained job.
 
     Finished jobs count, because an application that submits without a delay has no job waiting in advance.
     """
-    return tuple(dict.fromkeys(_distinct_scopes(db, _NEXT) + _distinct_scopes(db, _NEXT_OF_JOBS)))
+    found: set[WorkScope] = set()
+    db = yield
+    for query in (_NEXT, _NEXT_OF_JOBS):
+        after = ""
+        while True:
+            scopes = list(islice(_distinct_scopes(db, query, after), SLICE_ROWS))
+            found.update(scopes)
+            if len(scopes) < SLICE_ROWS:
+                break
+            after = "/".join(astuple(scopes[-1]))
+            db = yield
+    return frozenset(found)
 
 
-def _distinct_scopes(db: sqlite3.Connection, next_query: str) -> tuple[WorkScope, ...]:
-    """Return scopes by repeating a query for the POOL/KIND/NAMESPACE after a given one."""
-    found: list[WorkScope] = []
-    latest = ("",)
+def is_pool_shared(db: sqlite3.Connection, pool: str, namespace: str) -> bool:
+    """Return whether another namespace has an enabled schedule or a retained job in a pool."""
+    return any(
+        each.namespace != namespace
+        for query in (_NEXT, _NEXT_OF_JOBS)
+        for each in takewhile(lambda scope: scope.pool == pool, _distinct_scopes(db, query, f"{pool}/"))
+    )
+
+
+def _distinct_scopes(db: sqlite3.Connection, next_query: str, after: str) -> Iterator[WorkScope]:
+    """Yield scopes by repeating a query for the POOL/KIND/NAMESPACE after a given one."""
+    latest = (after,)
     while (latest := db.execute(next_query, latest).fetchone()) is not None:
-        pool, kind, namespace = latest[0].split("/")
-        found.append(WorkScope(pool, kind, namespace))
-    return tuple(found)
+        yield WorkScope(*latest[0].split("/"))

@@ -3,7 +3,8 @@
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from bisect import insort
+from collections.abc import Callable, Iterable, Sequence
 from heapq import nlargest
 from typing import Final
 
@@ -14,7 +15,8 @@ from fencepost.runner.checkpoint.states.stop_result import STOPPED_EARLY
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
-from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RESTORES, TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, NOT_JOB, RESTORES, TARGET_ENDPOINT
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 
 EndpointName = tuple[str, str]
 """Namespace and name."""
@@ -25,9 +27,12 @@ _ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM r
 _RESOLVED: Final = f"SELECT COUNT(*) FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NOT NULL"
 _SCHEDULES: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_by_endpoint WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
-    f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
+    f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook'"
+    f" AND {IS_SCHEDULE} AND schedule_id > ? ORDER BY schedule_id LIMIT ?"
 )
-_SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ?"
+_MISSED: Final = (
+    f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND last_ms >= ? AND reason = ? ORDER BY last_ms"
+)
 _LAST_ID: Final = "~"
 _RESTORED: Final = f"SELECT 1 FROM events WHERE {RESTORES} AND at_ms >= ? AND at_ms <= IFNULL(?, at_ms) LIMIT 1"
 _NOT_ACCEPTED: Final = frozenset({"http", "refused", STOPPED_EARLY})
@@ -35,27 +40,47 @@ _NOT_ACCEPTED: Final = frozenset({"http", "refused", STOPPED_EARLY})
 _NO_CONNECTION: Final = "no_connection"
 
 
-def newest_page(
-    db: sqlite3.Connection,
-    endpoints: Sequence[EndpointName],
+def scan_newest(
+    endpoint: EndpointName,
     states: Sequence[RunState],
     before: RunCursor | None,
     limit: int,
-) -> list[Run | SkipRange]:
-    """Return a page of deliveries in these states, newest first. Skipped includes missed ranges."""
+    found: list[Run | SkipRange],
+) -> Sliced[None]:
+    """Add an endpoint's deliveries in these states to `found`, which keeps the newest, oldest first.
+
+    Skipped includes missed ranges.
+    """
+
+    def keep(rows: Iterable[Run | SkipRange]) -> None:
+        for row in rows:
+            insort(found, row, key=RunCursor.of)
+        del found[:-limit]
+
+    db = yield
     last_id = _LAST_ID if before is None else before.first_run_id
-    run_ids: list[str] = []
-    found: list[Run | SkipRange] = []
-    for endpoint in endpoints:
-        for state in states:
-            run_ids += (row[0] for row in db.execute(_NEWEST, (*endpoint, state.value, last_id, limit)))
-        if RunState.SKIPPED in states:
-            for schedule in schedules_sending_to(db, endpoint):
-                ranges = missed_ranges(db, schedule.schedule_id, newest_first=True)
-                found += [each for each in ranges if before is None or RunCursor.of(each) < before][:limit]
-    newest_runs = (queries.run(db, run_id) for run_id in nlargest(limit, run_ids))
-    found += (run for run in newest_runs if run is not None)
-    return sorted(found, key=RunCursor.of, reverse=True)[:limit]
+    rows = (row for state in states for row in db.execute(_NEWEST, (*endpoint, state.value, last_id, limit)))
+    first_id = RunCursor.of(found[0]).first_run_id if len(found) == limit else ""
+    keep(queries.runs_by_id(db, nlargest(limit, (run_id for (run_id,) in rows if run_id > first_id))))
+    if RunState.SKIPPED in states:
+        yield from scan_missed(
+            endpoint,
+            0,
+            lambda _, ranges: keep(each for each in ranges if before is None or RunCursor.of(each) < before),
+        )
+
+
+def scan_missed(
+    endpoint: EndpointName, since_ms: int, add: Callable[[Schedule, list[SkipRange]], None]
+) -> Sliced[None]:
+    """Pass each schedule that sends to an endpoint now to `add`, with its missed ranges that end at or after a time."""
+    after: str | None = ""
+    while after is not None:
+        db = yield
+        schedules = list(map(schedule_of, db.execute(_SCHEDULES, (*endpoint, after, SLICE_ROWS))))
+        for each in schedules:
+            add(each, [SkipRange(*row) for row in db.execute(_MISSED, (each.schedule_id, since_ms, MISSED_WINDOW))])
+        after = schedules[-1].schedule_id if len(schedules) == SLICE_ROWS else None
 
 
 def ids_since(
@@ -80,22 +105,6 @@ def count_resolved(
 
 def _from_id(since_ms: int, after: str) -> str:
     return max(RunCursor(since_ms, 0, "").first_run_id, f"{after} ")  # the space makes `after` exclusive
-
-
-def schedules_sending_to(db: sqlite3.Connection, endpoint: EndpointName) -> Iterator[Schedule]:
-    """Return the schedules that send to an endpoint now."""
-    return map(schedule_of, db.execute(_SCHEDULES, endpoint).fetchall())
-
-
-def missed_ranges(
-    db: sqlite3.Connection, schedule_id: str, since_ms: int = 0, *, newest_first: bool = False
-) -> list[SkipRange]:
-    """Return a schedule's missed ranges that end at or after `since_ms`."""
-    order = "last_ms DESC" if newest_first else "last_ms"
-    rows = db.execute(
-        f"{_SKIPS} AND last_ms >= ? AND reason = ? ORDER BY {order}", (schedule_id, since_ms, MISSED_WINDOW)
-    )
-    return [SkipRange(*row) for row in rows]
 
 
 def may_have_been_delivered(db: sqlite3.Connection, run: Run, *, excludes_unsent: bool = True) -> bool:

@@ -32,6 +32,7 @@ class OutstandingPage:
     Args:
         describe_alone: describes a record without regard to the others.
         selection: the filters of a list of outstanding work that may have earlier pages.
+        commands: those of the response's earlier items. It is updated.
     """
 
     def __init__(
@@ -40,13 +41,14 @@ class OutstandingPage:
         rows: Sequence[Run | SkipRange],
         describe_alone: Callable[[Run | SkipRange], OutstandingForm | UnsetType],
         selection: Selection | None = None,
+        commands: set[str] | None = None,
     ) -> None:
         self._db = db
         self._describe_alone = describe_alone
         self._selection = selection
         self._keys = {key_of(row) for row in rows if is_outstanding(row)}
         self._start = min(self._keys, default=None)
-        self._commands: set[str] = set()
+        self._commands = set() if commands is None else commands
 
     def describe(self, record: Run | SkipRange) -> OutstandingForm | UnsetType:
         """Describe a row if it is outstanding, without its command if another item has that."""

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.queries import LIST_EVENTS, MAX_ROWS, EventsQuery
+from fencepost.models.queries import LIST_EVENTS, EventsQuery
 from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint.apply.access.value_changes import hide_login
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED
@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access.events import fact_of
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.management.api.access.permissions import (
     may_access,
     may_read_every_target,
@@ -25,8 +26,9 @@ from fencepost.runner.management.api.access.permissions import (
     visible_run,
 )
 from fencepost.runner.management.api.access.value_changes import describe_changes
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.parameters import name_parts, parse_before
-from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.periods import listed_period
 from fencepost.runner.management.forms.runs import event_form
@@ -60,8 +62,8 @@ def list_events(
     limit: int,
     changes: bool = False,  # noqa: FBT001, FBT002 -- given by name, where the request is read
     full_name: tuple[str, str] | None = None,
-) -> Page:
-    """Return audit events, newest first. With a namespace or schedule filter, a page examines at most 1,000 events.
+) -> Sliced[Page[EventForm]]:
+    """Return audit events, newest first. With a namespace or schedule filter, a page can be short.
 
     Args:
         changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
@@ -72,10 +74,27 @@ def list_events(
     """
     if run_id is not None:
         visible_run(db, principal, run_id)
+    return fill_page(partial(_read_part, principal, run_id, full_name, changes=changes), before, limit)
+
+
+def _read_part(
+    principal: Principal,
+    run_id: str | None,
+    full_name: tuple[str, str] | None,
+    before: EventCursor | None,
+    limit: int,
+    *,
+    changes: bool,
+) -> Sliced[tuple[list[EventForm], EventCursor | None]]:
+    db = yield
     if full_name is None and (principal.namespaces is None or run_id is not None):
         rows = queries.events(db, run_id=run_id, limit=limit, before=before, changes=changes)
-        return _event_page(db, principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows))
-    scanned = queries.events(db, run_id=run_id, limit=MAX_ROWS, before=before, changes=changes or full_name is not None)
+        return _describe_events(
+            db, principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows)
+        )
+    scanned = queries.events(
+        db, run_id=run_id, limit=SLICE_ROWS, before=before, changes=changes or full_name is not None
+    )
     schedule_by_run = _schedules_by_run(db, scanned)
     found = [
         event
@@ -86,22 +105,22 @@ def list_events(
     page = found[:limit]
     if changes and len(found) > limit:
         page += takewhile(lambda event: event.revision == page[-1].revision, found[limit:])
-    last = page[-1] if len(page) >= limit else scanned[-1] if len(scanned) >= MAX_ROWS else None
-    return _event_page(db, principal, page, last, schedule_by_run)
+    last = page[-1] if len(page) >= limit else scanned[-1] if len(scanned) >= SLICE_ROWS else None
+    return _describe_events(db, principal, page, last, schedule_by_run)
 
 
 def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
     return queries.schedule_names_by_run(db, {event.run_id for event in events if event.run_id is not None})
 
 
-def _event_page(
+def _describe_events(
     db: sqlite3.Connection,
     principal: Principal,
     rows: Sequence[Event],
     last: Event | None,
     schedule_by_run: Mapping[str, tuple[str, str]],
-) -> Page:
-    """Build a page of events with a cursor at `last`, omitting evidence that the principal may not read."""
+) -> tuple[list[EventForm], EventCursor | None]:
+    """Return the forms of events and the cursor at `last`, omitting evidence that the principal may not read."""
     triggered = queries.runs_by_id(db, [event.run_id for event in rows if event.run_id and event.op == "trigger"])
     runs = {(run.run_id, "trigger"): run for run in triggered}
 
@@ -110,8 +129,7 @@ def _event_page(
         run = runs.get((event.run_id or "", event.op))
         return replace(form, period=period.label) if run and (period := listed_period(run)) else form
 
-    forms = map(form_of, rows)
-    return Page(forms, None if last is None else str(EventCursor.of(last)), CHEAP_ROWS_PER_STEP)
+    return list(map(form_of, rows)), None if last is None else EventCursor.of(last)
 
 
 def _visible_event(principal: Principal, event: Event, schedule: tuple[str, str] | None) -> EventForm:

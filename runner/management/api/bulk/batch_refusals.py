@@ -54,21 +54,15 @@ class Includes(NamedTuple):
 DEFAULT_INCLUDES: Final = Includes()
 
 
-def check_items(commit: Commit, ops: Sequence[Item], principal: Principal, includes: Includes) -> list[OpResult | None]:
-    """Return the refusal of each operation of a batch, or None. Two reruns of the same work must not both pass."""
-    refusals = [_check_item(commit, op, principal, includes) for op in ops]
-    reruns = {
-        op.run_id: index
-        for index, op in enumerate(ops)
-        if isinstance(op, Rerun) and not op.succeeded and refusals[index] is None
-    }
-    for run_id in find_repeats_among(commit, list(filter(None, map(commit.cache.run, reruns)))):
-        if queries.stored_result(commit.cache.db, ops[reruns[run_id]].operation.key) is None:
-            refusals[reruns[run_id]] = OpResult("refused", REPEATS_MANUAL_RUN)
-    return refusals
+def find_repeated_reruns(commit: Commit, accepted: Sequence[Item]) -> dict[str, OpResult]:
+    """Return further refusals of a batch's operations, by key. Two reruns of the same work must not both pass."""
+    db = commit.cache.db
+    keys = {op.run_id: op.operation.key for op in accepted if isinstance(op, Rerun) and not op.succeeded}
+    repeats = (keys[run_id] for run_id in find_repeats_among(commit, queries.runs_by_id(db, list(keys))))
+    return {key: OpResult("refused", REPEATS_MANUAL_RUN) for key in repeats if queries.stored_result(db, key) is None}
 
 
-def _check_item(commit: Commit, op: Item, principal: Principal, includes: Includes) -> OpResult | None:
+def check_item(commit: Commit, op: Item, principal: Principal, includes: Includes) -> OpResult | None:
     """Return the refusal of an operation that is about to be submitted, perhaps not for the first time, or None."""
     stored = queries.stored_result(commit.tables, op.operation.key)
     if stored is None:

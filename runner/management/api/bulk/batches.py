@@ -5,9 +5,7 @@ a key, so no run is changed twice under it, however the action is divided, retri
 """
 
 import hashlib
-import sqlite3
 from collections.abc import Sequence
-from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
@@ -24,6 +22,7 @@ from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation, 
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.slices import Sliced, batches
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
 from fencepost.runner.management.advice.outstanding.dependant_backfills import backfills_after_run
@@ -35,7 +34,8 @@ from fencepost.runner.management.api.bulk.batch_refusals import (
     DEFAULT_INCLUDES,
     Includes,
     Item,
-    check_items,
+    check_item,
+    find_repeated_reruns,
     refusal_form,
 )
 from fencepost.runner.management.api.bulk.bulk_start import record_start, require_schedule
@@ -50,14 +50,17 @@ from fencepost.runner.management.api.replies import (
     unavailable,
 )
 
+OPS_PER_STEP: Final = 50
+"""A change to a run with dependants takes milliseconds, and the owner sizes a command by the cost of the one before."""
 _MAY_BE_RUNNING: Final = RefusalForm("still_alive", "the job may still be running; check it with `fencepost show`")
 
 
 class _Preview(NamedTuple):
-    """What a read of the tables predicts. Each list has one entry for each operation of the batch."""
+    """What a read of the tables predicts for one operation."""
 
-    refusals: list[OpResult | None]
-    warnings: list[RerunWarnings]
+    refusal: OpResult | None
+    warnings: RerunWarnings
+    backfills: list[ActionForm]
 
 
 async def submit_batch(
@@ -79,31 +82,27 @@ async def submit_batch(
     async with voter.batch_budget.reserve(principal.account, cost_of(len(ops), len(request.body)), subjects):
         if not await voter.confirm_leadership():
             raise unavailable("This voter could not confirm that it still leads")
-        preview = await voter.node.read(
-            partial(_preview, voter=voter, request=operation, ops=ops, principal=principal, includes=includes)
-        )
+        previews = await voter.scan(principal, _preview(voter, operation, ops, principal, includes))
         if schedule is not None:
             await require_schedule(voter, operation, principal, schedule)
-        version = voter.node.cluster_version
-        backfills = await voter.node.read(partial(_dependant_backfills, ops=ops, version=version))
-        accepted = [index for index in _submission_order(ops) if preview.refusals[index] is None]
+        accepted = [index for index in _submission_order(ops) if previews[index].refusal is None]
         if accepted:
             await record_start(voter, operation, principal)
-        submitted = await submit_all(voter, [ops[index] for index in accepted])
+        submitted = await submit_all(voter, [ops[index] for index in accepted], OPS_PER_STEP)
     results_by_index = dict(zip(accepted, submitted, strict=True))
-    results = [refusal or results_by_index[index] for index, refusal in enumerate(preview.refusals)]
+    results = [each.refusal or results_by_index[index] for index, each in enumerate(previews)]
     for result in results:
         # An earlier result of this key may have been pruned or lost in a restore, so "refused" could be false.
         if result.reason in LOST_RESULT_CODES:
             raise refusal_problem(result.reason)
-    item_results = map(_item_result, ops, results, preview.warnings, backfills, strict=False)
+    item_results = map(_item_result, ops, results, previews, strict=False)
     return json_reply(BatchResult(list(item_results)))
 
 
-async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[OpResult]:
-    """Submit operations, which may commit in several commands."""
+async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob], at_once: int) -> Sequence[OpResult]:
+    """Submit operations in order, `at_once` at a time. Even those may commit in several commands."""
     try:
-        return await voter.owner.submit_all(ops) if ops else ()
+        return [result for part in batches(ops, at_once) for result in await voter.owner.submit_all(part)]
     except (NotApplied, OutcomeUnknown) as error:
         # The error concerns one command. The batch is "not done" only if no other command has stored a result.
         is_partial = await voter.node.read(lambda db: any(queries.result_of(db, op) for op in ops))
@@ -141,38 +140,32 @@ def _submission_order(ops: Sequence[Item]) -> list[int]:
     return sorted(range(len(ops)), key=lambda index: run_ids[index])
 
 
-def _dependant_backfills(db: sqlite3.Connection, *, ops: Sequence[Item], version: int) -> list[list[ActionForm]]:
-    """Return, for each operation that resolves a run, the backfills to offer for that run's dependants."""
-    commit = Commit.read_only(db, 0, version)
-    return [backfills_after_run(commit, op) if isinstance(op, Resolve) else [] for op in ops]
-
-
 def _preview(
-    db: sqlite3.Connection,
-    *,
-    voter: Voter,
-    request: Operation,
-    ops: Sequence[Item],
-    principal: Principal,
-    includes: Includes,
-) -> _Preview:
-    """Predict each operation's refusal and warnings.
+    voter: Voter, request: Operation, ops: Sequence[Item], principal: Principal, includes: Includes
+) -> Sliced[list[_Preview]]:
+    """Predict each operation's outcome in a slice of its own, because that can search a chain of dependants.
 
     Raises:
         Problem: the key's results may be lost, or a worker may still report on an attempt that the batch attests.
     """
+    db = yield
     reject_lost_key(db, operation=request)
-    commit = Commit.read_only(db, 0, voter.node.cluster_version)
-    commit.cache.load_runs([op.run_id for op in ops if not isinstance(op, CancelJob)])
-    refusals = check_items(commit, ops, principal, includes)
-    fleet = voter.owner.fleet(queries.drained_workers(db))
-    # After a restore, workers get time to report. Only new attestations wait for that; a repeat has its result.
-    accepted = (op for op, refusal in zip(ops, refusals, strict=True) if refusal is None)
-    attestations = (op for op in accepted if isinstance(op, AttestOp))
-    new_ids = (op.run_id for op in attestations if queries.stored_result(db, op.operation.key) is None)
-    restore_wait.require_none_deferred(db, new_ids, fleet)
-    warnings = [_warnings(commit, op, fleet.diagnose) for op in ops]
-    return _Preview(refusals, warnings)
+    fleet, previews = voter.owner.fleet(queries.drained_workers(db)), list[_Preview]()
+    for op in ops:
+        commit = Commit.read_only(db, 0, voter.node.cluster_version)
+        refusal = check_item(commit, op, principal, includes)
+        # After a restore, workers get time to report. Only new attestations wait for that; a repeat has its result.
+        if refusal is None and isinstance(op, AttestOp) and queries.stored_result(db, op.operation.key) is None:
+            restore_wait.require_none_deferred(db, [op.run_id], fleet)
+        backfills = backfills_after_run(commit, op) if isinstance(op, Resolve) else []
+        previews.append(_Preview(refusal, _warnings(commit, op, fleet.diagnose), backfills))
+        db = yield
+    accepted = [op for op, each in zip(ops, previews, strict=True) if each.refusal is None]
+    repeats = find_repeated_reruns(Commit.read_only(db, 0, voter.node.cluster_version), accepted)
+    return [
+        each._replace(refusal=repeats.get(op.operation.key, each.refusal))
+        for op, each in zip(ops, previews, strict=True)
+    ]
 
 
 def _warnings(commit: Commit, op: Item, diagnose: DiagnoseTarget) -> RerunWarnings:
@@ -181,8 +174,8 @@ def _warnings(commit: Commit, op: Item, diagnose: DiagnoseTarget) -> RerunWarnin
     return rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings()
 
 
-def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, backfills: list[ActionForm]) -> ItemResult:
-    refusal = refusal_form(result)
+def _item_result(op: Item, result: OpResult, preview: _Preview) -> ItemResult:
+    refusal, warnings, backfills = refusal_form(result), preview.warnings, preview.backfills
     if isinstance(op, AttestOp) and result.reason == _MAY_BE_RUNNING.code:
         refusal = _MAY_BE_RUNNING  # the usual text advises a rerun
     run_id = result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id

@@ -40,6 +40,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.runs.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
 from fencepost.runner.checkpoint.tables.schedules.schedule_zones import timezones
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.advice.offers import requested_mark
@@ -60,6 +61,7 @@ from fencepost.runner.management.api.access.permissions import (
 from fencepost.runner.management.api.bulk.batch_refusals import Includes, Item, predict_refusal, refusal_form
 from fencepost.runner.management.api.bulk.batches import submit_batch
 from fencepost.runner.management.api.filters import selection_of
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.jobs.job_routes import job_form
 from fencepost.runner.management.api.outstanding.resolution_routes import resolve_op
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_mark, name_parts
@@ -100,10 +102,10 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     selection = replace(selection, prefix=query.prefix or "") if query.one_off else selection
     selection = replace(selection, backfilled=query.backfilled or None, restored=query.restored or None)
 
-    def read(db: sqlite3.Connection, context: ReadContext) -> MatchesForm:
-        page = list_matches(
-            db, query=query, selection=selection, principal=request.principal, commit=context.commit(db)
-        )
+    def read(db: sqlite3.Connection, context: ReadContext) -> Sliced[MatchesForm]:
+        page = yield from list_matches(db, context, query, selection, request.principal)
+        db = yield
+        page = _without_unselected(db, page, query)
         return _with_restore_wait(db, page, context.fleet()) if query.action == "rerun" else page
 
     return Read(read)
@@ -163,8 +165,8 @@ def post_cancel_batch(request: Request) -> ParsedRequest:
 
 
 def list_matches(
-    db: sqlite3.Connection, *, query: MatchesQuery, selection: Selection, principal: Principal, commit: Commit
-) -> MatchesForm:
+    db: sqlite3.Connection, context: ReadContext, query: MatchesQuery, selection: Selection, principal: Principal
+) -> Sliced[MatchesForm]:
     """Return a page of matches, each with the refusal that it would get. Raises a 404 for an unknown schedule."""
     if (name := name_parts(query.schedule)) is None:
         selection = replace(selection, without_notifications=True)
@@ -179,22 +181,34 @@ def list_matches(
     cursor = _CURSOR.fullmatch(query.after or "0:")
     if cursor is None or int(cursor[1]) >= len(passes):
         raise bad_request(f"after is {(query.after or '')[:100]!r}; use `next` of the previous page.")
-    index, position = int(cursor[1]), cursor[2]
-    matches: list[MatchForm] = []
-    while True:
-        find = _job_matches if passes[index].states == (SCHEDULED,) else _run_matches
-        found, following = find(commit, query, passes[index], principal, position, MAX_BATCH - len(matches))
-        matches += found
-        if following is not None or index + 1 == len(passes):
-            page = MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
-            if query.action == "rerun":
-                page = structs.replace(page, mark=str(Mark(head.generation, head.revision)))
-            if query.action == "retry_now":
-                return _without_refused(page)
-            if query.restored:
-                return restored_work.without_undecided(db, page)
-            return page if query.state else without_unselected(page, query.action)
-        index, position = index + 1, ""
+
+    def read_part(after: str, limit: int) -> Sliced[tuple[list[MatchForm], str | None]]:
+        first, _, position = after.partition(":")
+        matches: list[MatchForm] = []
+        for index in range(int(first), len(passes)):
+            is_scheduled = passes[index].states == (SCHEDULED,)
+            find = page_of_jobs if is_scheduled else page_of_runs if query.action == "cancel" else page_of_oldest_runs
+            db, ids, reached = yield from find((yield), passes[index], position or None, limit - len(matches))
+            for each in ids:  # in a slice of its own, because its advice can search a chain of dependants
+                match = (_job_match if is_scheduled else _run_match)(context.commit(db), query, principal, each)
+                matches += [] if match is None else [match]
+                db = yield
+            if reached is not None:
+                return matches, f"{index}:{reached}"
+            position = ""
+        return matches, None
+
+    found = yield from fill_page(read_part, cursor[0], MAX_BATCH, max_searches=1)
+    page = MatchesForm(list(found.rows), as_of, found.next)
+    return structs.replace(page, mark=str(Mark(head.generation, head.revision))) if query.action == "rerun" else page
+
+
+def _without_unselected(db: sqlite3.Connection, page: MatchesForm, query: MatchesQuery) -> MatchesForm:
+    if query.action == "retry_now":
+        return _without_refused(page)
+    if query.restored:
+        return restored_work.without_undecided(db, page)
+    return page if query.state else without_unselected(page, query.action)
 
 
 def _without_refused(page: MatchesForm) -> MatchesForm:
@@ -225,49 +239,35 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     ]
 
 
-def _job_matches(
-    commit: Commit, _: MatchesQuery, selection: Selection, principal: Principal, after: str, limit: int
-) -> tuple[list[MatchForm], str | None]:
-    """Return a page of Scheduled jobs, and the position of the next."""
-    db, matches = commit.tables, list[MatchForm]()
-    schedule_ids, following = page_of_jobs(db, selection, after, limit)
-    for job in job_rows.by_ids(db, schedule_ids):
-        op = CancelJob(UNSENT, job.spec.namespace, job.spec.name)
-        refusal = refusal_form(predict_refusal(commit, op, principal))
-        matches.append(MatchForm(job=job_form(db, commit.head.cluster_id, job), refusal=refusal))
-    return matches, following
+def _job_match(commit: Commit, _: MatchesQuery, principal: Principal, schedule_id: str) -> MatchForm | None:
+    """Describe a job, unless it has been removed since it was found."""
+    db = commit.tables
+    if (job := next(iter(job_rows.by_ids(db, [schedule_id])), None)) is None:
+        return None
+    refusal = refusal_form(predict_refusal(commit, CancelJob(UNSENT, job.spec.namespace, job.spec.name), principal))
+    return MatchForm(job=job_form(db, commit.head.cluster_id, job), refusal=refusal)
 
 
-def _run_matches(
-    commit: Commit, query: MatchesQuery, selection: Selection, principal: Principal, position: str, limit: int
-) -> tuple[list[MatchForm], str | None]:
-    """Return a page of runs, and the position of the next. Reruns come oldest first, as they are to start."""
+def _run_match(commit: Commit, query: MatchesQuery, principal: Principal, run_id: str) -> MatchForm | None:
+    """Describe a run, unless it has been pruned since it was found."""
+    if (run := commit.cache.run(run_id)) is None:
+        return None
     is_rerun = query.action == "rerun"
-    read_page = page_of_runs if query.action == "cancel" else page_of_oldest_runs
-    run_ids, following = read_page(commit.tables, selection, position or None, limit)
-    commit.cache.load_runs(run_ids)
-    runs = [run for run_id in run_ids if (run := commit.cache.run(run_id)) is not None]
-    # Not `commit.tables`: its flush would evict the finished runs.
-    zones = timezones(commit.cache.db, {run.schedule_id for run in runs})
-    matches: list[MatchForm] = []
-    for run in runs:
-        op = _previewed_op(query, principal, run.run_id)
-        refusal = refusal_form(predict_refusal(commit, op, principal, Includes(query.permanent, query.may_have_run)))
-        attempts = commit.cache.attempts(run.run_id)
-        form = run_form(run, attempts, zones[run.schedule_id])
-        is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
-        is_delayed = query.action == "cancel" and run.backlog == "delayed"
-        match = MatchForm(
-            run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
-        )
-        if query.action in {"rerun", "resolve"}:
-            group = failure_group(commit.cache.db, run, redact_output(principal, run, attempts))
-            match = structs.replace(match, group=group)
-        if query.action in {"rerun", "resolve"} and attempts and run.state is not RunState.SUCCEEDED:
-            match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
-            match = structs.replace(match, earlier_errors=visible_earlier_errors(principal, run, attempts) or UNSET)
-        matches.append(_with_rerun_advice(match, commit, query, run) if is_rerun else match)
-    return matches, following
+    zones = timezones(commit.cache.db, {run.schedule_id})  # not `commit.tables`, whose flush would evict the run
+    op = _previewed_op(query, principal, run.run_id)
+    refusal = refusal_form(predict_refusal(commit, op, principal, Includes(query.permanent, query.may_have_run)))
+    attempts = commit.cache.attempts(run.run_id)
+    form = run_form(run, attempts, zones[run.schedule_id])
+    is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
+    is_delayed = query.action == "cancel" and run.backlog == "delayed"
+    match = MatchForm(run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET)
+    if query.action in {"rerun", "resolve"}:
+        group = failure_group(commit.cache.db, run, redact_output(principal, run, attempts))
+        match = structs.replace(match, group=group)
+    if query.action in {"rerun", "resolve"} and attempts and run.state is not RunState.SUCCEEDED:
+        match = structs.replace(match, error=visible_error_of(principal, run, attempts[-1]) or UNSET)
+        match = structs.replace(match, earlier_errors=visible_earlier_errors(principal, run, attempts) or UNSET)
+    return _with_rerun_advice(match, commit, query, run) if is_rerun else match
 
 
 def _with_rerun_advice(match: MatchForm, commit: Commit, query: MatchesQuery, run: Run) -> MatchForm:

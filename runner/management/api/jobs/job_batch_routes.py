@@ -147,7 +147,7 @@ async def _submit(
             SubmitJob(job.operation, replace(job.spec, schedule_id=schedule_id), job.delay_ms, bounded, in_batch=True)
             for job, schedule_id in zip(new, schedule_ids, strict=True)
         )
-        results = await submit_all(voter, list(map(voter.with_cluster_settings, ops)))
+        results = await submit_all(voter, list(map(voter.with_cluster_settings, ops)), MAX_SUBMITTED)
         for job, result in zip(new, results, strict=True):
             job.outcome = result
     if repeats := [each for each in valid if _repeats_another_caller(each, principal)]:

@@ -2,7 +2,7 @@
 
 import dataclasses
 import sqlite3
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import DueCursor
 from fencepost.runner.checkpoint.tables.jobs import job_results, job_rows
-from fencepost.runner.checkpoint.tables.runs.selection import page_of_jobs, page_of_newest_jobs
+from fencepost.runner.checkpoint.tables.runs.selection import Found, page_of_jobs, page_of_newest_jobs
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.checkpoint.tables.webhooks import deliveries
@@ -48,12 +48,12 @@ from fencepost.runner.management.api.access.permissions import (
 )
 from fencepost.runner.management.api.deployment.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
-from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.held_reads import awaited_rows_of
 from fencepost.runner.management.api.jobs.same_job import find_same_job
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import TITLES, not_found
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read, ReadContext
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_reschedule, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
@@ -186,18 +186,20 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
         states=None if query.state is None else (query.state,),
         without_resolved=query.without_resolved or None,
     )
-    is_newest_first = query.order == "newest"
-    due = parameters.parse_before(query.after, DueCursor.parse, "after") if is_newest_first else None
-    name = None if is_newest_first or query.after is None else "/".join(parameters.split_name(query.after, "after"))
 
-    def read(db: sqlite3.Connection, context: ReadContext) -> Sliced[Page]:
-        is_running, version = context.owner.is_still_running, context.commit(db).version
-        forms = partial(_job_forms, principal=request.principal, is_running=is_running, version=version)
-        if is_newest_first:
-            return PageSearch(selection, page_of_newest_jobs, forms).read_in_steps(db, due, query.limit)
-        return PageSearch(selection, page_of_jobs, forms).read_in_steps(db, name, query.limit)
+    def read_with[C](find: Callable[..., Sliced[Found[str, C]]], after: C | None) -> Read:
+        def read_part(context: ReadContext, cursor: C | None, limit: int) -> Sliced[tuple[list[JobForm], C | None]]:
+            db, schedule_ids, reached = yield from find((yield), selection, cursor, limit)
+            is_running, version = context.owner.is_still_running, context.node.cluster_version
+            return _job_forms(db, schedule_ids, request.principal, is_running, version), reached
 
-    return Read(read)
+        return Read(lambda _, context: fill_page(partial(read_part, context), after, query.limit))
+
+    if query.order == "newest":
+        return read_with(page_of_newest_jobs, parameters.parse_before(query.after, DueCursor.parse, "after"))
+    return read_with(
+        page_of_jobs, None if query.after is None else "/".join(parameters.split_name(query.after, "after"))
+    )
 
 
 def find_job(

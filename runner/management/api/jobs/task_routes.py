@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.status import retrying
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.access.permissions import may_access, visible_error, visible_error_of
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, ReadContext
 from fencepost.runner.management.api.router import Router
 
@@ -23,25 +24,28 @@ router: Final = Router()
 
 @router.get(LIST_TASKS)
 def get_tasks(request: Request, query: TasksQuery) -> ParsedRequest:
-    """Examine up to `limit` tasks, each in a slice of its own."""
     principal = request.principal
     namespaces = principal.namespaces
     if query.namespace is not None:
         namespaces = frozenset([query.namespace] if may_access(principal, query.namespace) else [])
 
-    def read(db: sqlite3.Connection, context: ReadContext) -> Sliced[Page]:
-        now_ms = context.now_ms()
-        since_ms = now_ms - now_ms % 60_000 - task_counts.HOURS * task_counts.HOUR_MS
+    def read_part(since_ms: int, after: str, limit: int) -> Sliced[tuple[list[TaskForm], str | None]]:
+        """Examine up to `limit` tasks, each in a slice of its own."""
         rows: list[TaskForm] = []
-        after, remaining = query.after or "", query.limit
-        while (task := task_counts.next_task(db, after, namespaces)) is not None and remaining:
+        db = yield
+        while (task := task_counts.next_task(db, after, namespaces)) is not None and limit:
             form = _task_form(db, principal, task, since_ms)
             others = (form.succeeded, form.waiting, form.running, form.resolved)
             if form.unsuccessful or any(each.count for each in others if each):
                 rows.append(form)
-            after, remaining = task, remaining - 1
+            after, limit = task, limit - 1
             db = yield
-        return Page(rows, task and after)
+        return rows, task and after
+
+    def read(_: sqlite3.Connection, context: ReadContext) -> Sliced[Page[TaskForm]]:
+        now_ms = context.now_ms()
+        since_ms = now_ms - now_ms % 60_000 - task_counts.HOURS * task_counts.HOUR_MS
+        return fill_page(partial(read_part, since_ms), query.after or "", query.limit)
 
     return Read(read)
 

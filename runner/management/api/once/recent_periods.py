@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.tables.once import period_records
 from fencepost.runner.checkpoint.tables.outstanding import outstanding_rows
 from fencepost.runner.checkpoint.tables.runs.selection import Selection, page_of_runs
 from fencepost.runner.checkpoint.tables.schedules import coverage
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.local_dates import Dates, period_dates, times_in_any_zone
 from fencepost.runner.management.advice.once.trigger_period import TriggerPeriod
@@ -122,7 +123,8 @@ def _period_form(
 def _waiting_run_id(commit: Commit, schedule: Schedule, period: Dates) -> str | None:
     """Return an unfinished run of a period. It holds nothing until it launches."""
     unfinished = Selection(schedule_id=schedule.schedule_id, states=("Pending", "Active"))
-    runs = queries.runs_by_id(commit.tables, page_of_runs(commit.tables, unfinished, None, PERIODS)[0])
+    db = commit.tables
+    runs = queries.runs_by_id(db, complete(db, page_of_runs(db, unfinished, None, PERIODS)).rows)
     return next((run.run_id for run in runs if (stamp := stamp_of(run)) and period.includes(stamp.day)), None)
 
 

@@ -48,7 +48,7 @@ def _count(selection: Selection) -> Sliced[UnfinishedForm]:
     before: str | None = None
     for _ in range(MAX_SEARCHES):
         db = yield
-        run_ids, before = page_of_runs(db, replace(selection, states=states[:1]), before, MAX_EXAMINED)
+        _, run_ids, before = yield from page_of_runs(db, replace(selection, states=states[:1]), before, MAX_EXAMINED)
         counts[states[0]] += len(run_ids)
         if before is None:
             del states[0]

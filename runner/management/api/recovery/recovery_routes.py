@@ -1,5 +1,6 @@
 """Attempts with an unknown outcome, and attestations that they have stopped."""
 
+import dataclasses
 import sqlite3
 from functools import partial
 from typing import Final
@@ -44,6 +45,7 @@ from fencepost.runner.management.advice.outstanding import restored_work
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.access.permissions import may_access, redact_output, require_visible_runs
 from fencepost.runner.management.api.bulk.batches import submit_batch
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, check_statement
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.recovery.pool_queues import count_queues, uncounted_queues
@@ -68,17 +70,8 @@ router: Final = Router()
 
 @router.get(LIST_UNKNOWN)
 def get_unknown(request: Request, query: UnknownQuery) -> ParsedRequest:
-    return Read.of_tables(
-        partial(
-            list_attestable,
-            principal=request.principal,
-            worker=query.worker,
-            incarnation=query.incarnation,
-            host=query.host,
-            after=parse_cursor(query.after),
-            limit=query.limit,
-        )
-    )
+    after = parse_cursor(query.after)
+    return Read(lambda *_: list_attestable(request.principal, query, after))
 
 
 @router.post(ATTEST, precondition=require_visible_and_reported)
@@ -129,21 +122,24 @@ async def _attest_restored(voter: Voter, *, request: Request, body: AttestRestor
     return await submit_batch(voter, request, ops, schedule=None)
 
 
-def list_attestable(
-    db: sqlite3.Connection,
-    principal: Principal,
-    worker: str | None,
-    incarnation: str | None,
-    after: attestable.Cursor,
-    limit: int,
-    host: str | None = None,
-) -> Sliced[Page]:
-    """Return a page of attestable attempts, or a `Read` of it, optionally of one worker, incarnation or host."""
-    if worker is not None:
-        after = max(after, (worker, incarnation or "", "", 0))
-    named = {"worker": worker, "incarnation": incarnation, "host": host}
+def list_attestable(principal: Principal, query: UnknownQuery, after: Cursor) -> Sliced[Page[UnknownForm]]:
+    """Return a page of attestable attempts, optionally of one worker, incarnation or host."""
+    if query.worker is not None:
+        after = max(after, (query.worker, query.incarnation or "", "", 0))
+    named = {"worker": query.worker, "incarnation": query.incarnation, "host": query.host}
     filters = {column: [value] for column, value in named.items() if value is not None}
-    attempts = list(attestable.iter_attestable(db, after, limit, namespace=principal.namespaces, **filters))
+
+    def read_part(cursor: Cursor, limit: int) -> Sliced[tuple[list[UnknownForm], Cursor | None]]:
+        db = yield
+        attempts = list(attestable.iter_attestable(db, cursor, limit, namespace=principal.namespaces, **filters))
+        reached = attestable.cursor_of(attempts[-1]) if len(attempts) == limit else None
+        return _describe_attestable(db, principal, attempts), reached
+
+    page = yield from fill_page(read_part, after, query.limit)
+    return dataclasses.replace(page, rows=(yield from count_queues(principal, list(page.rows))))
+
+
+def _describe_attestable(db: sqlite3.Connection, principal: Principal, attempts: list[Attempt]) -> list[UnknownForm]:
     found: list[UnknownForm] = []
     commit = Commit.read_only(db, 0, VERSION)
     generation, queues = commit.head.generation, uncounted_queues(db, attempts)
@@ -162,12 +158,7 @@ def list_attestable(
             found.append(replace(form, will_retry=True))
         else:
             found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
-    cursor = _format_cursor(attempts[-1]) if len(attempts) == limit else None
-    return Page((yield from count_queues(principal, found)), cursor)
-
-
-def _format_cursor(attempt: Attempt) -> str:
-    return "/".join(map(str, attestable.cursor_of(attempt)))
+    return found
 
 
 def parse_cursor(text: str | None) -> Cursor:

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
-from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, Sliced, batches
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.parameters import body_without_query
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ReadContext
@@ -32,7 +32,7 @@ router: Final = Router()
 
 _NEXT_SCHEDULES: Final = (
     f"SELECT schedule_id, {IS_AHEAD} FROM schedules INDEXED BY schedules_defined"  # noqa: S608 -- constants only
-    f" WHERE {NOT_JOB} AND schedule_id > ? ORDER BY schedule_id LIMIT {INDEX_SLICE_ROWS}"
+    f" WHERE {NOT_JOB} AND schedule_id > ? ORDER BY schedule_id LIMIT ?"
 )
 
 
@@ -44,9 +44,10 @@ def rewind_clock(request: Request) -> DeferredChange:
 
 def _prepare(db: sqlite3.Connection, context: ReadContext) -> Sliced[Change]:
     now_ms = context.now_ms()
-    schedule_ids = yield from _scan_ahead(now_ms)
-    db = yield
-    missed = _find_missed(context.commit(db), schedule_ids, now_ms)
+    missed = []
+    for schedule_ids in batches((yield from _scan_ahead(now_ms))):
+        db = yield
+        missed += _find_missed(context.commit(db), schedule_ids, now_ms)
     return (yield from _build_change(missed, now_ms))
 
 
@@ -56,7 +57,7 @@ def _scan_ahead(now_ms: int) -> Sliced[list[str]]:
     after = ""
     while len(ahead) < MAX_PER_STEP:
         db = yield
-        rows = db.execute(_NEXT_SCHEDULES, (now_ms, after)).fetchall()
+        rows = db.execute(_NEXT_SCHEDULES, (now_ms, after, INDEX_SLICE_ROWS)).fetchall()
         ahead += [schedule_id for schedule_id, is_ahead in rows if is_ahead]
         if len(rows) < INDEX_SLICE_ROWS:
             break

@@ -2,8 +2,9 @@
 
 import dataclasses
 import sqlite3
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
+from math import inf
 from typing import Final
 
 from msgspec import UNSET
@@ -45,7 +46,7 @@ from fencepost.runner.checkpoint.tables.runs.history import Bucket, HistoryCount
 from fencepost.runner.checkpoint.tables.runs.run_lists import page_of_history, page_of_outstanding
 from fencepost.runner.checkpoint.tables.runs.selection import Selection
 from fencepost.runner.checkpoint.tables.schedules.coverage import is_from_backup
-from fencepost.runner.checkpoint.tables.schedules.planned import scopes_with_work
+from fencepost.runner.checkpoint.tables.schedules.planned import is_pool_shared
 from fencepost.runner.checkpoint.tables.schedules.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -68,7 +69,7 @@ from fencepost.runner.management.advice.rerun.retry_now import waiting_retry_tim
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.access.permissions import may_read_output, redact_output, visible_run
 from fencepost.runner.management.api.filters import selection_of
-from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.held_reads import awaited_rows_of
 from fencepost.runner.management.api.outstanding.outstanding_params import with_arguments, with_params
 from fencepost.runner.management.api.parameters import (
@@ -236,26 +237,33 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
-    is_running, version = context.owner.is_still_running, context.commit(db).version
-    forms = partial(_history_forms, principal=principal, selection=selection, is_running=is_running, version=version)
-    if selection.outstanding:
-        return PageSearch(selection, page_of_outstanding, forms).read(db, before, limit)
-    search = PageSearch(selection, page_of_history, forms, must_fill=not selection.needs_run)
-    return search.read(db, before, limit)
+    commands: set[str] = set()
+
+    def read_part(cursor: RunCursor | None, wanted: int) -> Sliced[tuple[list[RunOrRange], RunCursor | None]]:
+        db = yield
+        if selection.outstanding:
+            rows, reached = page_of_outstanding(db, selection, cursor, wanted)
+        else:
+            db, rows, reached = yield from page_of_history(db, selection, cursor, wanted)
+        return (yield from _history_forms(db, context, rows, principal, selection, commands)), reached
+
+    must_fill = not (selection.outstanding or selection.needs_run)  # released clients take a short page for the last
+    return fill_page(read_part, before, limit, inf if must_fill else None)
 
 
 def _history_forms(
     db: sqlite3.Connection,
+    context: ReadContext,
     rows: Sequence[Run | SkipRange],
     principal: Principal,
     selection: Selection,
-    is_running: IsStillRunning,
-    version: int,
-) -> Iterator[RunOrRange]:
+    commands: set[str],
+) -> Sliced[list[RunOrRange]]:
+    is_running, version = context.owner.is_still_running, context.node.cluster_version
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
     describe_alone = partial(describe_if_outstanding, db, is_running=is_running, version=version, upstreams={})
-    page = OutstandingPage(db, rows, describe_alone, selection if selection.outstanding else None)
+    page = OutstandingPage(db, rows, describe_alone, selection if selection.outstanding else None, commands)
 
     def form_of(row: Run | SkipRange) -> RunOrRange:
         zone, described = zones[row.schedule_id], page.describe(row)
@@ -265,7 +273,12 @@ def _history_forms(
         form = with_cancelled_work(run_form(row, attempts[row.run_id], zone), db, row)
         return replace(form, outstanding=item)
 
-    return map(form_of, rows)
+    forms = []
+    for row in rows:
+        forms.append(form_of(row))
+        if forms[-1].outstanding and not (isinstance(row, Run) and row.is_job):
+            yield  # its advice can search a chain of dependants
+    return forms
 
 
 def count_history(
@@ -384,7 +397,7 @@ def read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarg
         throttled=throttled_waiting_reason(db, run),
         now_ms=now_ms,
         problem=problem,
-        shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),
+        shared=is_pool_shared(db, run.pool, run.namespace),
         is_retry=bool(retried_failures(run, queries.attempts(db, run.run_id))),
         is_suspect=was_lost_twice(queries.attempts(db, run.run_id)),
     )

@@ -1,10 +1,11 @@
 """Lists and counts schedules, a slice at a time."""
 
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain
+from itertools import islice
+from math import inf
 from typing import Final
 
 from msgspec import UNSET, UnsetType
@@ -26,6 +27,7 @@ from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.management.advice.rerun.waiting_occurrences import find_waiting
 from fencepost.runner.management.api.access.permissions import live_schedule, may_read_output
 from fencepost.runner.management.api.dependants.dependency_chains import DependencyChains
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.once.recent_periods import next_period, recent_periods
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.api.status.schedule_problems import recovering_among
@@ -36,6 +38,8 @@ from fencepost.runner.planning.late_starts import for_planning
 from fencepost.runner.schedule_spec import FullName
 
 ROWS_PER_SLICE: Final = 50
+FORMS_PER_SLICE: Final = 20
+"""A rare date takes some milliseconds to find."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,22 +80,28 @@ class ScheduleList:
             forms = (replace(form, periods=periods, next_period=coming) for form in forms)
         return Page(forms, None)
 
-    def scan_page(self, after: FullName, limit: int) -> Sliced[Page]:
+    def scan_page(self, after: FullName, limit: int) -> Sliced[Page[ScheduleForm]]:
         """Return a page by namespace and name. A schedule that no longer matches when it is read gives way to the next."""
-        parts: list[Iterable[ScheduleForm]] = []
-        while limit:
-            found = yield from self._scan_ids(after, limit)
-            is_last = len(found) < limit
-            for names in batches(found, ROWS_PER_SLICE):
-                db = yield
-                rows = schedule_lists.by_id(db, [found[name] for name in names])
-                stalled = stalls.kinds_among(db, rows, self.wall_ms)
-                rows = [row for row in rows if row.spec.full_name in names and self._is_listed(row, stalled)]
-                parts.append(self._describe(db, rows, stalled))
-                after, limit = names[-1], limit - len(rows)
-            if is_last:
-                return Page(chain(*parts), None)
-        return Page(chain(*parts), "/".join(after))
+        unread: dict[FullName, str] = {}
+        is_last = False
+
+        def read_part(cursor: FullName, wanted: int) -> Sliced[tuple[list[ScheduleForm], FullName | None]]:
+            nonlocal unread, is_last
+            if not unread:
+                unread = yield from self._scan_ids(cursor, limit)
+                is_last = len(unread) < limit
+            ids = {name: unread.pop(name) for name in list(islice(unread, wanted))}
+            db = yield
+            rows = schedule_lists.by_id(db, list(ids.values()))
+            stalled = stalls.kinds_among(db, rows, self.wall_ms)
+            rows = [row for row in rows if row.spec.full_name in ids and self._is_listed(row, stalled)]
+            forms: list[ScheduleForm] = []
+            for batch in batches(self._describe(db, rows, stalled), FORMS_PER_SLICE):
+                forms += batch
+                yield
+            return forms, None if is_last and not unread else max(ids)
+
+        return fill_page(read_part, after, limit, max_searches=inf)
 
     def _scan_ids(self, after: FullName, limit: int) -> Sliced[dict[FullName, str]]:
         namespaces = self.principal.namespaces

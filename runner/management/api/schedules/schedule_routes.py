@@ -4,7 +4,7 @@ import sqlite3
 from functools import partial
 from typing import Final
 
-from msgspec import UNSET, json
+from msgspec import UNSET
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
@@ -26,11 +26,13 @@ from fencepost.models.schedules import DISABLE_SCHEDULE, TRIGGER_SCHEDULE, Disab
 from fencepost.runner.checkpoint.apply.access.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.access.permissions import live_schedule, may_access, protect_global_rules
 from fencepost.runner.management.api.deployment.apply import prepare, prepare_retry, preview
 from fencepost.runner.management.api.deployment.apply_request import check_options, check_request
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.parameters import bad_request, decode_query, name_parts, namespaced_body
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read, ReadContext
@@ -43,9 +45,6 @@ from fencepost.runner.management.deployment.ownership import named_namespaces
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.management.forms.webhooks.endpoints import endpoint_body
-
-FULL_PAGE_BYTES: Final = 1 << 20
-"""A page of definitions ends once it has this size, so that another voter can relay it."""
 
 router: Final = Router()
 
@@ -79,7 +78,7 @@ def get_definitions(request: Request, query: DefinitionsQuery) -> ParsedRequest:
     after = name_parts(query.after) or ("", "")
     names = sorted(each for each in wanted if each > after)
     limit = min(query.limit, NAMES_PER_PAGE)
-    return Read.of_tables(partial(list_definitions, principal=request.principal, names=names, limit=limit))
+    return Read(lambda *_: list_definitions(request.principal, names, limit))
 
 
 def _parse_listed_name(text: str) -> tuple[str, str]:
@@ -130,20 +129,21 @@ def post_disable(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: pause(operation, body.namespace, body.name))
 
 
-def list_definitions(db: sqlite3.Connection, principal: Principal, names: list[tuple[str, str]], limit: int) -> Page:
-    """Export the first `limit` of the sorted names, omitting those that `export_definition` refuses."""
-    rows: list[DefinitionForm] = []
-    size_bytes = 0
-    for examined, full_name in enumerate(names):
-        if examined == limit or size_bytes >= FULL_PAGE_BYTES:
-            return Page(rows, "/".join(names[examined - 1]))
+def list_definitions(principal: Principal, names: list[tuple[str, str]], limit: int) -> Sliced[Page[DefinitionForm]]:
+    """Export the first of the sorted names, one in each slice, omitting those that `export_definition` refuses."""
+    unread = iter(names)
+
+    def read_part(*_: object) -> Sliced[tuple[list[DefinitionForm], tuple[str, str] | None]]:
+        db = yield
+        if (full_name := next(unread, None)) is None:
+            return [], None
+        reached = None if full_name == names[-1] else full_name
         try:
-            definition = export_definition(db, principal, full_name)
+            return [DefinitionForm(*full_name, export_definition(db, principal, full_name))], reached
         except Problem:
-            continue
-        rows.append(DefinitionForm(*full_name, definition))
-        size_bytes += len(json.encode(definition))
-    return Page(rows, None)
+            return [], reached
+
+    return fill_page(read_part, ("", ""), limit, max_searches=limit)
 
 
 def export_definition(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> ApplyBody:

@@ -1,7 +1,7 @@
 """Lists webhook deliveries and builds redelivery operations."""
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
@@ -13,6 +13,7 @@ from msgspec import UNSET
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.deliveries import MissedForm, RedeliveryForm
+from fencepost.models.queries import DeliveryOrRange
 from fencepost.runner import ids
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences
 from fencepost.runner.calendar.tally import unmerged_tallies
@@ -20,17 +21,18 @@ from fencepost.runner.checkpoint.apply.webhooks import redeliver
 from fencepost.runner.checkpoint.apply.webhooks.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver
-from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Endpoint, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.schedules.coverage import held_schedule_ids
-from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
 from fencepost.runner.checkpoint.tables.webhooks import deliveries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.advice.ports import UNSENT
 from fencepost.runner.management.api.access.permissions import may_access
 from fencepost.runner.management.api.dry_run import dry_run
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, Page, ReadContext
 from fencepost.runner.management.forms.webhooks.deliveries import delivery_form, missed_form
@@ -92,33 +94,55 @@ def list_deliveries(
     state: RunState | None,
     before: RunCursor | None,
     limit: int,
-) -> Page:
+) -> Sliced[Page[DeliveryOrRange]]:
     """Return a page of deliveries and missed ranges, newest first; by default the undelivered ones.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint.
     """
-    found = (
-        queries.endpoints(db, namespaces=principal.namespaces)
-        if full_name is None
-        else [_visible_endpoint(db, principal, full_name)]
-    )
+    named = None if full_name is None else [_visible_endpoint(db, principal, full_name)]
     states = UNDELIVERED if state is None else (state,)
-    rows = deliveries.newest_page(db, [(each.namespace, each.name) for each in found], states, before, limit)
-    endpoints = {(each.namespace, each.name): each for each in found}
+
+    def read_part(cursor: RunCursor | None, wanted: int) -> Sliced[tuple[list[DeliveryOrRange], RunCursor | None]]:
+        endpoints = {(each.namespace, each.name): each for each in named or ()} or (
+            yield from _scan_endpoints(principal)
+        )
+        rows: list[Run | SkipRange] = []
+        for name in endpoints:
+            yield from deliveries.scan_newest(name, states, cursor, wanted, rows)
+        return _describe((yield), rows[::-1], endpoints), RunCursor.of(rows[0]) if len(rows) == wanted else None
+
+    return fill_page(read_part, before, limit)
+
+
+def _scan_endpoints(principal: Principal) -> Sliced[dict[tuple[str, str], Endpoint]]:
+    found: dict[tuple[str, str], Endpoint] = {}
+    while True:
+        after = next(reversed(found), ("", ""))
+        rows = queries.endpoints((yield), namespaces=principal.namespaces, after=after, limit=SLICE_ROWS)
+        found |= {(each.namespace, each.name): each for each in rows}
+        if len(rows) < SLICE_ROWS:
+            return found
+
+
+def _describe(
+    db: sqlite3.Connection, found: Sequence[Run | SkipRange], endpoints: Mapping[tuple[str, str], Endpoint]
+) -> list[DeliveryOrRange]:
+    """Describe each run as it is now, unless it was pruned after a slice found it."""
+    current = (row if isinstance(row, SkipRange) else queries.run(db, row.run_id) for row in found)
+    rows = [row for row in current if row is not None]
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if not isinstance(row, SkipRange)})
     pending = [row for row in rows if not isinstance(row, SkipRange) and row.state is RunState.PENDING]
     held_schedules = held_schedule_ids(db)
     held = {row.run_id for row in pending if row.schedule_id in held_schedules}
-    forms = (
+    return [
         missed_form(row)
         if isinstance(row, SkipRange)
         else delivery_form(
             row, attempts[row.run_id], endpoints[row.namespace, row.endpoint or ""], held=row.run_id in held
         )
         for row in rows
-    )
-    return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)
+    ]
 
 
 def prepare(db: sqlite3.Connection, request: RedeliveryRequest, principal: Principal) -> Sliced[Change]:
@@ -210,15 +234,17 @@ def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, pri
         request.since_ms, UUID(request.after).int >> 80 if request.after else 0
     )  # an ID starts with its time
     runs = deliveries.ids_since(db, request.endpoint, states, since_ms, request.after, MAX_WAITING + 1)
-    missed_ranges = [
-        _MissedRange(schedule, skip, max(skip.first_ms, since_ms, (schedule.pruned_before_ms or 0) + 1))
-        for schedule in deliveries.schedules_sending_to(db, request.endpoint)
-        for skip in deliveries.missed_ranges(db, schedule.schedule_id, since_ms)
-    ]
     resolved = deliveries.count_resolved(db, request.endpoint, states, since_ms, request.after)
+    cluster_id, missed_ranges = queries.head(db).cluster_id, list[_MissedRange]()
+
+    def add(schedule: Schedule, skips: list[SkipRange]) -> None:
+        first_ms = max(since_ms, (schedule.pruned_before_ms or 0) + 1)
+        missed_ranges.extend(_MissedRange(schedule, skip, max(skip.first_ms, first_ms)) for skip in skips)
+
+    yield from deliveries.scan_missed(request.endpoint, since_ms, add)
     resolved += sum(each.skip.count for each in missed_ranges if is_resolved(each.skip))
     unresolved = sorted((each for each in missed_ranges if not is_resolved(each.skip)), key=lambda each: each.from_ms)
-    selection = yield from _take_oldest(runs, unresolved, queries.head(db).cluster_id, request.after)
+    selection = yield from _take_oldest(runs, unresolved, cluster_id, request.after)
     return replace(selection, resolved=resolved)
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.deliveries import REDELIVER, NotifyForm, RedeliverBody, RedeliveryForm
+from fencepost.models.deliveries import REDELIVER, EndpointForm, NotifyForm, RedeliverBody, RedeliveryForm
 from fencepost.models.queries import LIST_DELIVERIES, LIST_ENDPOINTS, LIST_RULES, DeliveriesQuery, NamesQuery
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
 from fencepost.runner.checkpoint.records import RunState, Schedule
@@ -15,22 +15,25 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts.notifications import count_pending_notifications
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
+from fencepost.runner.checkpoint.tables.slices import Sliced
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.access.permissions import require_visible_runs
+from fencepost.runner.management.api.full_pages import fill_page
 from fencepost.runner.management.api.parameters import body_without_query, name_parts, parse_before
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, Page, ParsedRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.webhooks import deliveries
 from fencepost.runner.management.forms.notify import notify_form
 from fencepost.runner.management.forms.webhooks.endpoints import endpoint_form
+from fencepost.runner.schedule_spec import FullName
 
 router: Final = Router()
 
 
 @router.get(LIST_ENDPOINTS)
 def get_endpoints(request: Request, query: NamesQuery) -> ParsedRequest:
-    return _read_page(list_endpoints, request, query)
+    return _read_page(_endpoint_forms, request, query)
 
 
 @router.get(LIST_DELIVERIES)
@@ -72,28 +75,31 @@ def post_redeliver(request: Request) -> ParsedRequest:
 
 @router.get(LIST_RULES)
 def get_notify(request: Request, query: NamesQuery) -> ParsedRequest:
-    return _read_page(list_rules, request, query)
+    return _read_page(_rule_forms, request, query)
 
 
-def _read_page(list_rows: Callable[..., Page], request: Request, query: NamesQuery) -> Read:
-    after = name_parts(query.after) or ("", "")
-    return Read.of_tables(partial(list_rows, principal=request.principal, after=after, limit=query.limit))
+def _read_page[F: (EndpointForm, NotifyForm)](
+    describe: Callable[[sqlite3.Connection, Principal, FullName, int], list[F]], request: Request, query: NamesQuery
+) -> Read:
+    def read_part(after: FullName, limit: int) -> Sliced[tuple[list[F], FullName | None]]:
+        forms = describe((yield), request.principal, after, limit)
+        return forms, (forms[-1].namespace, forms[-1].name) if len(forms) == limit else None
+
+    first = name_parts(query.after) or ("", "")
+    return Read(lambda *_: fill_page(read_part, first, query.limit))
 
 
-def list_endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
-    """Return a page of visible endpoints with their health and backlog, ordered by namespace and name."""
-    found = queries.endpoints(db, namespaces=principal.namespaces, after=after, limit=limit)
-    rows = [
+def _endpoint_forms(db: sqlite3.Connection, principal: Principal, after: FullName, limit: int) -> list[EndpointForm]:
+    """Return the next visible endpoints with their health and backlog, ordered by namespace and name."""
+    return [
         endpoint_form(db, row, queries.count_pending_deliveries(db, row), used=queries.has_deliveries(db, row))
-        for row in found
+        for row in queries.endpoints(db, namespaces=principal.namespaces, after=after, limit=limit)
     ]
-    return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
 
 
-def list_rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
+def _rule_forms(db: sqlite3.Connection, principal: Principal, after: FullName, limit: int) -> list[NotifyForm]:
     found = list(schedule_lists.page(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
-    rows = [_rule_form(db, row) for row in found]
-    return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
+    return [_rule_form(db, row) for row in found]
 
 
 def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> list[NotifyForm]:

@@ -10,8 +10,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.commands import parser
 from fencepost.console.listener import MAX_HEADER_BYTES
 from fencepost.models.queries import NAMES_PER_PAGE
+from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.routes import StdinHandler
-from fencepost.runner.management.api.schedules import schedule_routes
 from fencepost.stdin.line_commands import LineCommands
 from fencepost.stdin.line_splitter import Line
 from fencepost.stdin.local_transport import LocalTransport
@@ -58,7 +58,7 @@ async def test_a_dry_run_passes_one_read_barrier_for_each_page(tmp_path):
 
 
 async def test_large_definitions_take_more_pages(tmp_path, monkeypatch):
-    monkeypatch.setattr(schedule_routes, "FULL_PAGE_BYTES", 1)
+    monkeypatch.setattr(full_pages, "MAX_PAGE_BYTES", 1)
     assert await check_dry_run(tmp_path, 4) == 1 + 4
 
 

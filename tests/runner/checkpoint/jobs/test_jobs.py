@@ -17,7 +17,8 @@ from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.alerts.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
-from fencepost.runner.checkpoint.tables.schedules.planned import WorkScope, scopes_with_work
+from fencepost.runner.checkpoint.tables.schedules.planned import WorkScope, scan_scopes
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.checkpoint.tables.status import schedule_health
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
@@ -367,14 +368,14 @@ def test_backlog_does_not_delay_another_namespace(driver):
 
 
 def test_namespace_with_only_jobs_shares_slots_and_needs_a_rule_until_they_expire(driver):
-    before = scopes_with_work(driver.db)
+    before = complete(driver.db, scan_scopes())
     for job_id in "ab":
         submit(driver, job_id, namespace="shop")
         driver.do(CancelJob(driver.operation(), "shop", job_name(job_id)))
-    assert scopes_with_work(driver.db) == (*before, WorkScope("default", "task", "shop"))
+    assert complete(driver.db, scan_scopes()) == {*before, WorkScope("default", "task", "shop")}
     assert uncovered_namespaces(driver.db, None, 10) == ["demo", "shop"]
     turn(driver, DAY_MS)
-    assert (scopes_with_work(driver.db), uncovered_namespaces(driver.db, None, 10)) == (before, ["demo"])
+    assert (complete(driver.db, scan_scopes()), uncovered_namespaces(driver.db, None, 10)) == (before, ["demo"])
 
 
 def test_restored_webhook_does_not_remember_a_delivery_after_the_backup(driver):

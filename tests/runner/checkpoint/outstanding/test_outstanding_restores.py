@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from fencepost.cli.text import change_text
 from fencepost.cluster.http.auth import Principal
+from fencepost.models.queries import UnknownQuery
 from fencepost.models.recovery.attestations import Attested
 from fencepost.runner.checkpoint.apply.recovery.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
@@ -82,7 +83,7 @@ async def test_a_restricted_credential_sees_its_runs_that_a_restore_found_waitin
     site.live.machine.clear_caches()
     for namespace, listed, reported in (("demo", {held, released}, [held]), ("other", set(), [])):
         on_call = Principal("on-call", "recovery", frozenset({namespace}))
-        page = complete(site.db, list_attestable(site.db, on_call, None, None, attestable.FIRST_CURSOR, 10))
+        page = complete(site.db, list_attestable(on_call, UnknownQuery(), attestable.FIRST_CURSOR))
         assert {each.run_id for each in page.rows} == listed
         search = UnresolvedSearch(on_call)
         assert search.advance(site.db)

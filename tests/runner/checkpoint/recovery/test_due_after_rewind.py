@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs import job_rows
 from fencepost.runner.checkpoint.tables.runs.selection import Selection, page_of_runs
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import After, At, Retry
 from fencepost.worker.protocol import TaskTarget
@@ -123,7 +124,7 @@ def test_a_selection_takes_what_existed_at_its_revision_whatever_its_date():
     as_of = Selection(created_by=(queries.head(driver.db).revision, RIGHT_MS + 1_000))
     driver.create_run(RIGHT_MS + 1_000)
     driver.lose(early)
-    assert page_of_runs(driver.db, as_of, None, 9) == ([early], None)
+    assert complete(driver.db, page_of_runs(driver.db, as_of, None, 9))[1:] == ([early], None)
 
 
 @pytest.mark.parametrize(("since_ms", "matches"), [(RIGHT_MS - 1, True), (RIGHT_MS + 1, False), (WRONG_MS, True)])
@@ -132,7 +133,8 @@ def test_an_early_run_did_not_end_after_the_rewind(since_ms, matches):
     driver = owned_checkpoint()
     driver.finish(run_id := driver.admitted(WRONG_MS), succeeded=False)
     rewind(driver)
-    assert page_of_runs(driver.db, Selection(ended_since_ms=since_ms), None, 10)[0] == [run_id] * matches
+    search = page_of_runs(driver.db, Selection(ended_since_ms=since_ms), None, 10)
+    assert complete(driver.db, search).rows == [run_id] * matches
 
 
 @pytest.mark.parametrize(("version", "repeats"), [(5, True), (VERSION, False)])

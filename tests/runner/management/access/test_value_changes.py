@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.management.api.access.event_routes import list_events
 from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import INSPECTOR, OPERATOR, RECOVERY, VIEWER
@@ -26,7 +27,7 @@ async def edited(old, new, **options):
 
 
 def shown(db, principal=OPERATOR):
-    (event,) = list_events(db, principal, None, None, 1).rows
+    (event,) = complete(db, list_events(db, principal, None, None, 1)).rows
     return [*map(str, event.fact.changes or ())]
 
 

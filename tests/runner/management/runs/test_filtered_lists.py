@@ -77,6 +77,9 @@ def test_no_limit_changes_a_list(monkeypatch):
     stored = submit_random_jobs(shop, random)
     for _ in range(120):
         monkeypatch.setattr(selection, "MAX_EXAMINED", random.choice([1, 3, 100]))
+        monkeypatch.setattr(selection, "NAMESPACES_PER_SLICE", random.choice([1, 2, 100]))
+        monkeypatch.setattr(selection, "SLICE_ROWS", random.choice([1, 100]))
+        monkeypatch.setattr(full_pages, "ROWS_PER_STEP", random.choice([3, 50]))
         monkeypatch.setattr(index_scan, "MAX_SORTED", random.choice([0, 5, 100]))
         monkeypatch.setattr(index_scan, "FIRST_COUNTED", random.choice([0, 3]))
         monkeypatch.setattr(full_pages, "MAX_SEARCHES", random.choice([1, 3]))
