@@ -25,7 +25,7 @@ SKIP_REASONS: Final = frozendict(
         "superseded": "a later run replaced it",
         "unknown_times": "a wrong clock passed over that period",
         "unrecorded": "it has no run on record",
-        "upstream_settled": "the work of the schedule before it was done in another way",
+        "upstream_settled": "its upstream's work was done by another run or resolved as done",
     }
 )
 """By reason code, a clause that can follow "because"."""

@@ -317,7 +317,7 @@ async def test_an_apply_warns_that_removing_shift_strands_a_waiting_payday():
     assert f"{SUNDAY} is waiting for a business day" in await desk.warnings(shift=None)
     desk.live_until("01-31")
     assert desk.outstanding() == {"01-25": "shift_removed"}
-    assert "when `shift` or the schedule was removed" in await desk.printed("why demo/tick --from 2026-01-25")
+    assert "shift_removed" in await desk.printed("why demo/tick --from 2026-01-25")
 
 
 @pytest.mark.parametrize("edit", [{"shift": None}, closed("01-24..2026-02-27")])

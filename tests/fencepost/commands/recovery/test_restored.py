@@ -264,7 +264,7 @@ async def test_status_prints_restored_runs_once_and_keeps_the_conditions_that_pa
     lose_and_restore(site)
     assert re.findall("`fencepost [^`]*`", (await site.cli("status")).out).count("`fencepost recover`") == 1
     unknown = " ".join(line for line in await printed_problems(site) if "unknown outcome" in line)
-    assert set(re.findall(r"demo/(\w+)", unknown)) == {"payout", "report", "pay"}
+    assert set(re.findall(r"demo/(?:job:\S+ \()?(\w+)", unknown)) == {"payout", "report", "pay"}
     conditions = (await site.get("/v1/status"))["conditions"]
     assert {"unresolved//", "outstanding/demo/pay"} <= {each["key"] for each in conditions if not each["is_pending"]}
 
