@@ -3,6 +3,7 @@
 Release 0.12.0 runs them too, so they use only what it had.
 """
 
+from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
 from fencepost.runner.schedule_spec import Every, Missed
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
@@ -60,7 +61,18 @@ def times_change_after_an_outdated_review():
     driver.do(Apply(driver.operation(), (), (spec(trigger=Every(77)),), review=Review(0)))
 
 
+def clock_is_rewound_twice():
+    driver = webhook_checkpoint(spec())
+    run_id = driver.create_run(200_000)
+    driver.finish(run_id, launch(driver, run_id))
+    driver.do(RewindClock(driver.operation(), 5_000))
+    driver.now_ms = 300_000
+    driver.materialise(300_000, missed=(Missed(6_000, 300_000, 2, "missed_window"),))
+    driver.do(RewindClock(driver.operation(), 5_000))
+
+
 SCENARIOS = {
+    clock_is_rewound_twice: [()],
     task_returns_before_its_thread_ends: [()],
     job_is_submitted_under_a_quota: [()],
     outstanding_skip_meets_max_runs: [()],

@@ -9,6 +9,7 @@ Schedules and jobs are rewound in batches first. Each batch is consistent on its
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -233,12 +234,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     """Move a schedule's watermark back, delete the skips that only the wrong time caused, and add its early span."""
     schedule = commit.cache.schedule(schedule_id)
     assert schedule is not None, "it was listed a moment ago"
-    if moved_rewind.has_moved_times(commit, schedule):
-        skips = moved_rewind.early_skips(commit, schedule, to_ms)
-        first_run_ms = moved_rewind.first_early_run_ms(commit, schedule, to_ms)
-    else:
-        skips = coverage.skips_within(commit.tables, schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1)
-        first_run_ms = commit.tables.execute(_FIRST_RUN, (schedule_id, to_ms)).fetchone()[0]
+    skips, first_run_ms = _early_records(commit, schedule, to_ms)
     early_ms = _first_early_ms(commit, schedule, skips, first_run_ms, to_ms)
     rewind_possible(commit, schedule, moved_rewind.decided_until_ms(commit, schedule, to_ms), early_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
@@ -273,6 +269,31 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     if any(skip.reason == run_states.MISSED_WINDOW for skip in skips):
         commit.db.execute(_CLEAR_MISSED, values)
     commit.mark_changed(f"schedule:{schedule_id}")
+
+
+def _early_records(commit: Commit, schedule: Schedule, to_ms: int) -> tuple[list[SkipRange], int | None]:
+    """Return the skips that the wrong clock may have caused, and the time of the first such run."""
+    if moved_rewind.has_moved_times(commit, schedule):
+        skips, after_ms = moved_rewind.early_skips(commit, schedule, to_ms), to_ms - MAX_MOVE_MS
+        first_run_after = partial(moved_rewind.first_early_run_ms, commit, schedule, to_ms)
+    else:
+        skips, after_ms = (
+            coverage.skips_within(commit.tables, schedule.schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1),
+            to_ms,
+        )
+        first_run_after = partial(_first_run_ms, commit, schedule)
+    run_ms = first_run_after(after_ms)
+    if not commit.has(Feature.REPEATED_REWINDS):
+        return skips, run_ms
+    # An earlier rewind has dealt with the records in its spans. A new span from there would hide the skips after them.
+    while run_ms is not None and (until_ms := schedule.early_until_ms(run_ms)) is not None:
+        run_ms = first_run_after(until_ms)
+    return [skip for skip in skips if schedule.early_until_ms(skip.first_ms) is None], run_ms
+
+
+def _first_run_ms(commit: Commit, schedule: Schedule, after_ms: int) -> int | None:
+    found: int | None = commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, after_ms)).fetchone()[0]
+    return found
 
 
 def _is_undone(skip: SkipRange) -> bool:
@@ -331,7 +352,7 @@ def _can_plan_again(commit: Commit, schedule: Schedule, skip: SkipRange, to_ms: 
     """Return whether the occurrences of a deleted range are still the calendar's, and none was backfilled."""
     if schedule.splice is not None and schedule.splice.edited_ms > to_ms:
         schedule = replace(schedule, former_times=None)  # as `_MOVE_BACK` will leave it
-    first_run_ms = commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, skip.first_ms - 1)).fetchone()[0]
+    first_run_ms = _first_run_ms(commit, schedule, skip.first_ms - 1)
     is_untouched = first_run_ms is None or first_run_ms > skip.last_ms
     return is_untouched and is_reproducible(schedule, skip) and not isinstance(schedule.spec.trigger, After)
 

@@ -42,9 +42,9 @@ def early_skips(commit: Commit, schedule: Schedule, to_ms: int) -> list[SkipRang
     return [skip for skip in nearby if _was_recorded_after(commit, schedule, skip, to_ms)]
 
 
-def first_early_run_ms(commit: Commit, schedule: Schedule, to_ms: int) -> int | None:
-    """Return the first nominal time of a run that fell due after `to_ms`."""
-    values = {"id": schedule.schedule_id, "from": to_ms - MAX_MOVE_MS, "to": to_ms}
+def first_early_run_ms(commit: Commit, schedule: Schedule, to_ms: int, after_ms: int) -> int | None:
+    """Return the first nominal time after `after_ms` of a run that fell due after `to_ms`."""
+    values = {"id": schedule.schedule_id, "from": after_ms, "to": to_ms}
     found: int | None = commit.tables.execute(_FIRST_EARLY_RUN, values).fetchone()[0]
     return found
 
