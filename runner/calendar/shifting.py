@@ -12,7 +12,7 @@ from fencepost.runner.calendar.cron.fire_times import offset_periods, offset_s, 
 from fencepost.runner.calendar.cron.wall import DAY_S, wall_times
 from fencepost.runner.calendar.exclusions import Exclusions
 from fencepost.runner.calendar.timing import BusinessDays, Timing, occurrences
-from fencepost.runner.schedule_spec import MAX_MOVE_MS, AnyOf, Cron
+from fencepost.runner.schedule_spec import MAX_MOVE_MS, AnyOf, At, Cron, Every, TriggerSpec
 
 
 def moved_ms(timing: Timing, at_ms: int) -> int | None:
@@ -34,6 +34,14 @@ def moved_ms(timing: Timing, at_ms: int) -> int | None:
     timing = timing.in_force(at_ms)
     wall_s = moved_day * DAY_S + _intended_wall_s(timing, at_ms // 1000) % DAY_S
     return _utc_s(timing.zone, wall_s, is_last_pass=timing.policy.fold == "last") * 1000 + at_ms % 1000
+
+
+def is_at_most_daily(part: TriggerSpec) -> bool:
+    """Return whether a single trigger has times, and few enough of them for `shift` to place each."""
+    if isinstance(part, Cron):
+        expression = parse(part.expression)
+        return not expression.wildcard and len(expression.minutes_of_day) == len(expression.seconds) == 1
+    return isinstance(part, At) or (isinstance(part, Every) and part.interval_s % DAY_S == 0)
 
 
 def moved_by(timing: Timing, after_ms: int, due_ms: int) -> list[int]:

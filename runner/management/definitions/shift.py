@@ -11,6 +11,7 @@ from fencepost.models.shift import Shift
 from fencepost.runner.calendar.cron.expression import parse
 from fencepost.runner.calendar.cron.wall import DAY_S
 from fencepost.runner.calendar.exclusions import WeeklyWindow, parse_exclusion
+from fencepost.runner.calendar.shifting import is_at_most_daily
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.schedule_spec import AnyOf, At, Cron, Every, ScheduleSpec, TriggerSpec
@@ -74,15 +75,12 @@ def _check_combination(parts: tuple[TriggerSpec, ...]) -> None:
 
 
 def _check_at_most_daily(part: TriggerSpec) -> None:
-    if isinstance(part, Every) and part.interval_s % DAY_S != 0:
+    if isinstance(part, Every) and not is_at_most_daily(part):
         message = (
             'needs one time of day, but `every` is not a whole number of days; write one, such as "14d", or use cron'
         )
         raise InvalidDefinition(("shift",), message)
-    if not isinstance(part, Cron):
-        return
-    expression = parse(part.expression)
-    if expression.wildcard or len(expression.minutes_of_day) > 1 or len(expression.seconds) > 1:
+    if isinstance(part, Cron) and not is_at_most_daily(part):
         message = (
             f"needs one time of day, but cron {part.expression!r} allows several;"
             " write one hour and one minute, or give each time a schedule of its own"

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import dropwhile, groupby, islice, takewhile
+from itertools import chain, dropwhile, groupby, islice, takewhile
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -45,7 +45,11 @@ def placements(row: Schedule, after_ms: int) -> Iterator[Placed]:
     if carried := [Occurrence(at_ms) for at_ms in moves.carried if at_ms > after_ms]:
         nominal = (next(same) for _, same in groupby(merge(carried, nominal, key=_at_ms), key=_at_ms))
     placed = (_unless_lost(row, moves, place(timing, moves, each)) for each in nominal)
-    return placed if timing.shift is None else _in_order(placed)
+    if timing.shift is None:
+        return placed
+    # The planner makes no run wait for an occurrence that is already decided.
+    parts = groupby(placed, key=lambda each: each.at_ms > row.watermark_ms)
+    return chain.from_iterable(_in_order(part) for _, part in parts)
 
 
 def undecided(row: Schedule) -> Iterator[Placed]:

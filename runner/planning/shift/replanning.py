@@ -13,16 +13,24 @@ from msgspec.structs import replace
 
 from fencepost.models.shift import PARTLY_PAUSED, SHIFT_REMOVED
 from fencepost.runner.calendar import BadExpression, Occurrence, Timing, occurrences
-from fencepost.runner.calendar.shifting import is_excluded, moved_by
+from fencepost.runner.calendar.shifting import is_at_most_daily, is_excluded, moved_by
 from fencepost.runner.checkpoint.apply.schedules.first_watermark import keeps_planning
 from fencepost.runner.checkpoint.ops.schedule_ops import Cutover, Replanned
 from fencepost.runner.checkpoint.records import Head, Schedule
-from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.planning.calendars import stored_timing
 from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift import moves as placing
 from fencepost.runner.planning.shift.pauses import is_paused, unexcused
-from fencepost.runner.schedule_spec import MAX_MOVE_MS, Missed, MissedReason, Moves, PauseStart, ScheduleSpec, at_times
+from fencepost.runner.schedule_spec import (
+    MAX_MOVE_MS,
+    AnyOf,
+    Missed,
+    MissedReason,
+    Moves,
+    PauseStart,
+    ScheduleSpec,
+    at_times,
+)
 
 _TIME_KEYS: Final = ("trigger", "timezone", "dst_gap", "dst_fold")
 
@@ -122,8 +130,9 @@ def _in_pause(row: Schedule, spec: ScheduleSpec, new: Timing, moves: Moves) -> M
 
 
 def _pause_start(row: Schedule, spec: ScheduleSpec) -> PauseStart | UnsetType:
-    if not spec.shift and not has_same_times(spec, row):
-        return UNSET  # the new times never moved
+    parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
+    if not all(map(is_at_most_daily, parts)):
+        return UNSET  # no `shift` can place the new times
     if row.move_state.pause_start or not (row.spec.shift or spec.shift):
         return row.move_state.pause_start
     return PauseStart(row.spec.shift or None, row.spec.exclude, row.spec.calendars)

@@ -446,7 +446,7 @@ def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedu
 def _range_advice(schedule: Schedule, first: moves.Placed, reached_ms: int) -> str:
     """Return the fix to suggest for a backfill range that extends beyond `reached_ms`, to the occurrence `first`."""
     until = f"end at or before {format_timestamp(reached_ms)}"
-    if schedule.enabled and first.due_ms != first.at_ms:
+    if schedule.enabled and first.skipped is None and first.due_ms != first.at_ms:
         return f"it is shifted to {format_timestamp(first.due_ms)}, so wait until then, or {until}"
     return until if schedule.enabled else f"{until}, or enable the schedule first"
 

@@ -189,7 +189,9 @@ async def test_a_long_pause_leaves_only_the_payday_at_its_edge_outstanding(pause
     assert (payroll.payments, payroll.outstanding()) == ([], {owed: "partly_paused"})
 
 
-@pytest.mark.parametrize("edit", [closed(), closed() | {"shift": None}])
+@pytest.mark.parametrize(
+    "edit", [closed(), closed() | {"shift": None}, closed() | {"shift": None, "cron": "0 9 25 1-12 *"}]
+)
 @pytest.mark.parametrize(("resumed", "outstanding"), [("02-25 12:00", {"02-25": "partly_paused"}), ("02-26 12:00", {})])
 async def test_a_pause_must_cover_the_shifted_time_that_a_payday_had_at_its_start(edit, resumed, outstanding):
     payroll = await Payroll.declared(NEXT, since="02-01", **closed("02-25"))

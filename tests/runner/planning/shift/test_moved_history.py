@@ -301,3 +301,12 @@ async def test_the_retention_of_a_dependant_does_not_pass_a_waiting_payday():
     payroll.prune_history()
     payroll.live_until("01-27")
     assert payroll.paid.get("payslips") == [("01-25", "01-26")]
+
+
+async def test_a_refused_backfill_does_not_shift_a_payday_behind_one_that_has_been_paid():
+    payroll = await Payroll.declared(NEXT, since="01-24", cron="0 13 * * *")
+    payroll.live_until("01-26 14:00")
+    await payroll.edit(**closed("01-26"), cron="0 5 * * *")
+    refusal = await payroll.in_range("backfill", "01-26 00:00", "01-27 06:00")
+    assert "2026-01-27T05:00:00Z" in refusal["detail"]
+    assert "2026-01-27T13:00:00Z" not in refusal["detail"]
