@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from fencepost.runner.calendar.cron.fire_times import offset_s
 from fencepost.runner.calendar.cron.wall import DAY_S
-from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Period, Unit, length_ms, period_of, unit_of
+from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Period, Unit, length_ms, period_in, period_of, unit_of
 from fencepost.runner.calendar.timing import Timing, last_run_ms, occurrences
 from fencepost.runner.schedule_spec import Every
 
@@ -103,6 +103,17 @@ def find_cutover(old: Side, new: Side) -> Boundary:
         if fits(olds, news, cutover):
             break
     return Boundary(olds.last_until(cutover), news.last_until(cutover), news.first_after(cutover))
+
+
+def period_start_ms(old: Side, other: Side, at_ms: int) -> int:
+    """Return the time from which another calendar's occurrences share a period with an occurrence of `old`."""
+    timings = [each for each in (old.recurring, other.recurring) if each is not None]
+    if any(map(is_long_interval, timings)):
+        return at_ms - max(map(spacing_ms, timings))
+    zone = other.pieces[-1].zone
+    own_zone = next(each.zone for each in old.pieces if each.is_within_end(at_ms))
+    period = period_in(max(map(unit_in, timings)), at_ms, own_zone if all(map(is_counted_by_date, timings)) else zone)
+    return period.span_in(zone).start_ms
 
 
 def is_counted_by_date(timing: Timing) -> bool:

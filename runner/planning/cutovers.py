@@ -5,16 +5,18 @@ All functions raise `BadExpression` as `occurrences` does.
 """
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC
+from datetime import UTC, tzinfo
+from functools import partial
 from itertools import dropwhile, islice, takewhile
+from operator import ge
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, timing_of
-from fencepost.runner.calendar.cutover import Boundary, Side, find_cutover, spacing_ms
+from fencepost.runner.calendar.cutover import Boundary, Side, find_cutover, period_start_ms
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
-from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Unit, length_ms, period_of, unbounded, unit_of
+from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Span, Unit, length_ms, period_of, unbounded, unit_of
 from fencepost.runner.calendar.shifting import moved_by, moved_ms
 from fencepost.runner.calendar.timing import with_times
 from fencepost.runner.checkpoint.apply.schedules.first_watermark import new_past_times
@@ -25,6 +27,7 @@ from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import (
     MAX_MOVE_MS,
     Every,
+    Omission,
     ScheduleSpec,
     Splice,
     Times,
@@ -42,23 +45,31 @@ class Comparison(NamedTuple):
 
     Attributes:
         expires_ms: the next occurrence of either passes then, which may change the result.
+        displaced: the times that the previous edit ended, if this edit could have replaced that one in lost history.
     """
 
     old: Side
     new: Side
     boundary: Boundary
     expires_ms: int
+    displaced: Side | None = None
 
-    def is_lost(self, backup_ms: int, restored_ms: int | None) -> bool:
-        """Return whether the new times may have done the work of a remaining former occurrence, in lost history."""
+    def lost_until_ms(self, backup_ms: int, restored_ms: int | None) -> int:
+        """Return the last former occurrence, if this edit may have given their period a run in lost history; else 0."""
         remaining_ms = next(self.old.times_after(self.old.passed_ms), MAX_TIMESTAMP_MS)
-        if restored_ms is None or remaining_ms > (self.boundary.former_ms or 0):
-            return False
-        reach_ms = max(spacing_ms(each) for each in (self.old.recurring, self.new.recurring) if each is not None)
-        from_ms = max(remaining_ms - reach_ms, backup_ms - (MAX_MOVE_MS if self.new.pieces[-1].shift else 0))
-        passed_ms = takewhile(lambda at_ms: at_ms <= self.new.passed_ms, self.new.times_after(from_ms))
-        due_ms = (moved_ms(self.new.pieces[-1], at_ms) or at_ms for at_ms in islice(passed_ms, MAX_PER_PERIOD))
-        return any(backup_ms < each <= restored_ms for each in due_ms)
+        former_ms = self.boundary.former_ms or 0
+        if restored_ms is None or remaining_ms > former_ms:
+            return 0
+        for side in filter(None, (self.new, self.displaced)):
+            timing = side.pieces[-1]
+            from_ms = max(
+                period_start_ms(self.old, side, remaining_ms) - 1, backup_ms - MAX_MOVE_MS * bool(timing.shift)
+            )
+            passed_ms = takewhile(partial(ge, side.passed_ms), side.times_after(from_ms))
+            due_ms = (moved_ms(timing, at_ms) or at_ms for at_ms in islice(passed_ms, MAX_PER_PERIOD))
+            if any(backup_ms < each <= restored_ms for each in due_ms):
+                return former_ms
+        return 0
 
 
 class Decision(NamedTuple):
@@ -75,6 +86,7 @@ class _Former(NamedTuple):
     side: Side
     decided_ms: int
     expires_ms: int
+    displaced: Side | None
 
 
 def decide(
@@ -86,7 +98,7 @@ def decide(
         row: the one that the definition continues. It is `source`, unless the definition replaces another schedule.
     """
     now_ms = head.now_ms
-    former = _read_former(source, now_ms, retiming.since_ms)
+    former = _read_former(source, now_ms, retiming)
     if former.side.recurring is None:
         return None
     trigger, latest = recurring_part(spec.trigger), former.times[-1]
@@ -95,7 +107,8 @@ def decide(
     planned_ms = _inherited_ms(source, now_ms) if retiming.is_replacement else 0
     if retiming.is_immediate or spec.shadow or unit_of(trigger) is None:
         until_ms = max(present_ms, source.watermark_ms)
-        splice = Splice(_until(former.times, until_ms, now_ms), until_ms, now_ms, now_ms)
+        former_ms = min([until_ms, *(at_ms - 1 for at_ms in omitted_times_ms(source, former.side))])
+        splice = Splice(_until(former.times, former_ms, now_ms), until_ms, now_ms, now_ms)
         return Decision(Cutover(retiming, splice, anchor_ms, former.expires_ms, planned_ms))
 
     restarts = isinstance(trigger, Every) and counts_from_apply(trigger) and trigger != latest.trigger
@@ -110,11 +123,9 @@ def decide(
         comparison = Comparison(former.side, new, boundary, former.expires_ms)
     else:
         comparison = _compare(former, new, times)
-    lost_until_ms = comparison.boundary.former_ms if comparison.is_lost(retiming.backup_ms, head.restored_ms) else 0
+    lost_until_ms = comparison.lost_until_ms(retiming.backup_ms, head.restored_ms)
     splice = _splice_at(comparison.boundary, former.times, now_ms)
-    return Decision(
-        Cutover(retiming, splice, anchor_ms, comparison.expires_ms, planned_ms, lost_until_ms or 0), comparison
-    )
+    return Decision(Cutover(retiming, splice, anchor_ms, comparison.expires_ms, planned_ms, lost_until_ms), comparison)
 
 
 def listed_past_times(spec: ScheduleSpec, row: Schedule | None, head: Head) -> list[int]:
@@ -123,14 +134,14 @@ def listed_past_times(spec: ScheduleSpec, row: Schedule | None, head: Head) -> l
 
 
 def compare_rows(
-    source: Schedule, successor: Schedule, now_ms: int, since_ms: int | None = None, past_ms: Sequence[int] = ()
+    source: Schedule, successor: Schedule, now_ms: int, retiming: Retiming, past_ms: Sequence[int] = ()
 ) -> Comparison | None:
     """Return the cutover that a switch between two schedules' calendars would need; None if either has no periods.
 
     Args:
         past_ms: the successor's `at` times that have just passed, and that it would still run.
     """
-    former = _read_former(source, now_ms, since_ms)
+    former = _read_former(source, now_ms, retiming)
     times = _stored_times(successor)
     decided_ms = min(past_ms) - 1 if past_ms else max(former.decided_ms, successor.watermark_ms)
     new = _new_side(successor.spec, times, former.side, now_ms, decided_ms)
@@ -153,7 +164,7 @@ def first_time_without_wait_ms(source: Schedule, successor: Schedule, found: Com
         return at_ms
     if (withheld_ms := found.boundary.withheld_ms) in at_times(successor.spec.trigger):
         at_ms = max(at_ms, (withheld_ms or 0) + max_lateness_ms(successor.spec))  # until then, it would catch up
-    later = compare_rows(source, successor, at_ms)
+    later = compare_rows(source, successor, at_ms, Retiming(source.spec.full_name))
     return at_ms if later is None or later.boundary.cutover_ms <= at_ms else None
 
 
@@ -176,25 +187,31 @@ def _stored_times(row: Schedule) -> list[Times]:
     return [*(() if splice is None else splice.former), _times_of(row.spec, row.anchor_ms, row.zone_offsets, after_ms)]
 
 
-def _read_former(source: Schedule, now_ms: int, since_ms: int | None) -> _Former:
+def _read_former(source: Schedule, now_ms: int, retiming: Retiming) -> _Former:
     """Read a schedule's times, without the last edit if that has made no difference yet."""
-    times = _stored_times(source)
-    if since_ms is not None:
-        times[0] = replace(times[0], after_ms=min(times[0].after_ms, since_ms))
+    times, backup_ms = _stored_times(source), retiming.backup_ms
+    if retiming.since_ms is not None:
+        times[0] = replace(times[0], after_ms=min(times[0].after_ms, retiming.since_ms))
     base = timing_of(source.spec, source.anchor_ms)
     decided_ms = max(now_ms, *_decided_times_ms(source, now_ms))
-    expires_ms = MAX_TIMESTAMP_MS
+    expires_ms, displaced = MAX_TIMESTAMP_MS, None
     if len(times) > 1:
         continued = replace(times[-2], until_ms=MAX_TIMESTAMP_MS)
-        displaced = replace(continued, after_ms=max(continued.after_ms, times[-2].until_ms))
-        affected = [_side([_piece(base, each)], now_ms, decided_ms) for each in (displaced, times[-1])]
-        if not any(next(each.times_after(0), MAX_TIMESTAMP_MS) <= each.passed_ms for each in affected):
+        ended = replace(continued, after_ms=max(continued.after_ms, times[-2].until_ms))
+        affected = [_side([_piece(base, each)], now_ms, decided_ms) for each in (ended, times[-1])]
+        if not any(_has_passed(each) for each in affected):
             times[-2:] = [continued]
             expires_ms = _next_passing_ms(affected[-1])
+        elif backup_ms and not any(_has_passed(_side(each.pieces, backup_ms, backup_ms)) for each in affected):
+            displaced = affected[0]
     # The oldest times that are known stand in for any before them.
     oldest = replace(times[0], after_ms=min(times[0].after_ms, coverage_of(source).created_ms))
     side = _side([_piece(base, each) for each in (oldest, *times[1:])], now_ms, decided_ms)
-    return _Former(times, side, decided_ms, min(expires_ms, _next_passing_ms(side)))
+    return _Former(times, side, decided_ms, min(expires_ms, _next_passing_ms(side)), displaced)
+
+
+def _has_passed(side: Side) -> bool:
+    return next(side.times_after(0), MAX_TIMESTAMP_MS) <= side.passed_ms
 
 
 def _decided_times_ms(row: Schedule, now_ms: int) -> Iterator[int]:
@@ -206,8 +223,21 @@ def _decided_times_ms(row: Schedule, now_ms: int) -> Iterator[int]:
     yield from (each.end_ms - 1 for each in row.served_periods)
     for each in row.omissions:
         if each.at_ms >= max(now_ms, row.spec.start_ms or 0):
-            end_ms = period_of(Unit[each.per.upper()], each.at_ms, each.utc_offset_s).span_in(UTC).end_ms
-            yield end_ms - each.utc_offset_s * 1000 - 1
+            yield _span_of(each, UTC).end_ms - each.utc_offset_s * 1000 - 1
+
+
+def omitted_times_ms(row: Schedule, side: Side) -> Iterator[int]:
+    """Yield the past times of a schedule's calendar that it never had, because an older release left their periods out."""
+    for each in row.omissions:
+        if side.last_until(each.at_ms) != each.at_ms:  # otherwise only `start` removes it
+            span = _span_of(each, side.pieces[-1].zone)
+            at_ms = next(side.times_after(span.start_ms - 1), MAX_TIMESTAMP_MS)
+            if span.covers(at_ms) and at_ms <= side.passed_ms:
+                yield at_ms
+
+
+def _span_of(omission: Omission, zone: tzinfo) -> Span:
+    return period_of(Unit[omission.per.upper()], omission.at_ms, omission.utc_offset_s).span_in(zone)
 
 
 def _inherited_ms(source: Schedule, now_ms: int) -> int:
@@ -241,7 +271,7 @@ def _compare(former: _Former, new: Side, times: Times) -> Comparison:
     boundary = find_cutover(former.side, new)
     if isinstance(times.trigger, Every) and (boundary.withheld_ms or 0) < (times.trigger.origin_ms or 0):
         boundary = boundary._replace(withheld_ms=None)
-    return Comparison(former.side, new, boundary, min(former.expires_ms, _next_passing_ms(new)))
+    return Comparison(former.side, new, boundary, min(former.expires_ms, _next_passing_ms(new)), former.displaced)
 
 
 def _next_passing_ms(side: Side) -> int:

@@ -92,10 +92,12 @@ class Code(StrEnum):
     # Changes of times
     CUTOVER_NEEDS_UPGRADE = auto()
     DATES_OUT_OF_ORDER = auto()
+    DROPPED_RUN = auto()
     IDLE_PERIOD = auto()
     IMMEDIATE_GAP = auto()
     IMMEDIATE_REPEAT = auto()
     IMMEDIATE_UNDER_ONCE = auto()
+    LOST_TO_RESTORE = auto()
     MERGE_MUST_WAIT = auto()
     REPEATED_BACKFILL = auto()
     UPSTREAM_MUST_WAIT = auto()
@@ -219,10 +221,12 @@ RULES: Final[Mapping[Code, Rule]] = {
     # Changes of times. Only `immediately` lifts these refusals.
     Code.CUTOVER_NEEDS_UPGRADE: _MUST_WAIT,
     Code.DATES_OUT_OF_ORDER: _MUST_WAIT,
+    Code.DROPPED_RUN: _MUST_WAIT,
     Code.IDLE_PERIOD: _WARNING,
     Code.IMMEDIATE_GAP: _WARNING,
     Code.IMMEDIATE_REPEAT: _WARNING,
     Code.IMMEDIATE_UNDER_ONCE: _WARNING,
+    Code.LOST_TO_RESTORE: _WARNING,
     Code.MERGE_MUST_WAIT: _REFUSAL,
     Code.REPEATED_BACKFILL: _MUST_WAIT,
     Code.UPSTREAM_MUST_WAIT: _MUST_WAIT,

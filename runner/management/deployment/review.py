@@ -303,7 +303,7 @@ def _find_cutovers(report: Report, read_state: ReadState) -> Sliced[list[Finding
     changes = yield from _read_in_slices(context, read_state, specs, read)
     for change, payments in sorted(changes, key=lambda each: each[0].concerns_after):
         spec = change.spec
-        findings, decision, until_ms = cutovers.check_change(context, change)
+        findings, decision, until_ms, repeats = cutovers.check_change(context, change)
         add(findings)
         report.add(dependant_frequency.check_frequency(context, change, payments))
         report.until_ms = min(filter(None, (report.until_ms, until_ms)), default=None)
@@ -311,7 +311,7 @@ def _find_cutovers(report: Report, read_state: ReadState) -> Sliced[list[Finding
             context.decisions[spec.full_name] = decision
         if change.has_new_times:
             report.retimed.append(spec)
-        doubts += cutovers.find_doubts(context, change)
+        doubts += (*repeats, *cutovers.find_doubts(context, change))
         yield
     add((yield from _read_in_slices(context, read_state, doubts, cutovers.check_doubt)))
     return must_wait

@@ -100,6 +100,14 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         "{schedule}: its first run in the new time zone, at {first}, would not follow its last one in the old zone,"
         " at {former}; choose a later time, or apply with --immediately, which leaves out a local date."
     ),
+    Code.DROPPED_RUN: (
+        "{schedule}: {period} would lose its run, and it is too late for the new time;"
+        " apply it just after {at}, or accept that with --immediately."
+    ),
+    Code.LOST_TO_RESTORE: (
+        "{schedule}: its former times up to {at} are skipped, because their work may have run before the cluster was"
+        " restored; check the job's effects, and " + _SEE_WHY
+    ),
     Code.IDLE_PERIOD: (
         "{schedule}: {period} gets no run at {at}, and none at a new time in its place;"
         " if that work is still needed, {fix}"

@@ -7,6 +7,9 @@ from typing import NamedTuple
 from tests.explore.simulate.careless.timetable import period_of
 from tests.explore.simulate.operations.timetable import timestamp
 
+DROPS_A_RUN = "would lose its run"
+"""In the refusal of a change that moves a schedule's first run to before its creation."""
+
 _TIME = r"\d{4}-\S+?Z"
 _NEXT_RUNS = re.compile(rf"next runs at ({_TIME})(?: \(.*?\))?(?: and at ({_TIME}))?")
 _PERIOD = r"(week of )?(\d{4}-\d\d)(-\d\d)?"
@@ -59,8 +62,8 @@ def time_to_apply(refusal):
 
 
 async def listed_times(cluster, namespace, name, count):
-    """Return the local times of a schedule's coming occurrences, as `next --explain` lists them."""
+    """Return a schedule's coming local times, as `next --explain` lists them, and why each is skipped."""
     query = {"namespace": namespace, "name": name, "after": timestamp(cluster.now_s()), "n": str(count)}
     status, rows = await cluster.get("/v1/next", **query, explain="true")
     assert status == 200, rows
-    return [datetime.fromisoformat(row["local"]) for row in rows]
+    return {datetime.fromisoformat(row["local"]): row["skipped"] for row in rows}

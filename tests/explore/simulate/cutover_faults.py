@@ -24,3 +24,21 @@ def print_later_runs(patch):
 
 def name_no_period(patch):
     patch.setattr(checks, "_warn_of_effects", lambda *_: ())
+
+
+def refuse_no_dropped_run(patch):
+    patch.setattr(checks, "_unmatched_first_run", lambda *_: ())
+
+
+def doubt_every_former_time(patch):
+    """Skip a former time after any restore, as if the new one had fallen in lost history."""
+
+    def lost_until_ms(found, _backup_ms, restored_ms):
+        former_ms = found.boundary.former_ms or 0
+        return former_ms if restored_ms and former_ms > found.old.passed_ms else 0
+
+    patch.setattr(cutovers.Comparison, "lost_until_ms", lost_until_ms)
+
+
+def count_omitted_times(patch):
+    patch.setattr(cutovers, "omitted_times_ms", lambda *_: ())

@@ -112,7 +112,7 @@ def test_each_of_two_starts_makes_its_days_outstanding():
 def test_a_day_that_regained_its_occurrence_is_outstanding_when_a_later_start_leaves_it_out():
     edits = {"hour": 17, "start_in_hours": 60}, {"hour": 17}, {"start_in_hours": 60}
     counts = counts_of(daily(*((-8, "edit", each) for each in edits), hour=5))
-    assert counts["displaced periods: outstanding"] == 4  # two days, each at both times
+    assert counts["displaced periods: outstanding"] == 5  # the first day, and two more at both times
 
 
 def test_a_pruned_chain_that_returns_with_an_earlier_time_pays_its_day():
@@ -208,7 +208,7 @@ def test_a_plain_apply_is_refused_until_it_follows_the_advice(edit):
     ("at", "edit", "violation"),
     [
         (12, {"hour": 17}, "paid by two runs"),
-        (7, {"hour": 5}, "is not paid"),
+        (31, {"hour": 5}, "is not paid"),
         (10, {"zone": "Pacific/Honolulu", "hour": 5}, "paid by two runs"),
     ],
 )
@@ -220,7 +220,7 @@ def test_a_plain_apply_of_another_time_pays_once_only_if_it_waits(at, edit, viol
     assert violation in violations_of(plan)
 
 
-@pytest.mark.parametrize(("at", "hour", "violation"), [(12, 17, "paid by two runs"), (7, 5, "is not paid")])
+@pytest.mark.parametrize(("at", "hour", "violation"), [(12, 17, "paid by two runs"), (31, 5, "is not paid")])
 def test_an_immediate_edit_must_name_the_period_that_it_repeats_or_leaves_out(at, hour, violation, monkeypatch):
     plan = daily((at, "edit", {"hour": hour, "is_immediate": True}), traits=["is_plain"])
     assert violations_of(plan) == ""

@@ -38,10 +38,14 @@ def test_fixed_seeds():
     }
 
 
-def moved(unit, old, edit, day, *traits):
-    """Return the plan that makes one edit, a number of days after 21 September at 15:15 UTC."""
+def dated(unit, old, *steps, traits=()):
+    """Return the plan of a required payment. Each step begins with a number of days after 21 September at 15:15 UTC."""
     shape = {key: key in {"is_required", *traits} for key in SHAPE_ODDS}
-    return date_plan([(0, "define", unit, {"day": None, "zone": "UTC"} | old, shape), (day, "edit", edit)])
+    return date_plan([(0, "define", unit, {"day": None, "zone": "UTC"} | old, shape), *steps])
+
+
+def moved(unit, old, edit, day, *traits):
+    return dated(unit, old, (day, "edit", edit), traits=traits)
 
 
 CASES = {
@@ -52,6 +56,11 @@ CASES = {
     "needless wait": (moved("day", {"hour": 17}, {"hour": 21}, 2), always_wait, "a former time stays"),
     "wrong note": (moved("day", {"hour": 17}, {"hour": 9}, 2), print_later_runs, "did not print"),
     "immediate repeat": (moved("day", {"hour": 9}, {"hour": 17} | IMMEDIATELY, 2), name_no_period, "paid twice"),
+    "immediate gap before an early run": (
+        dated("day", {"hour": 15}, (1, "leap_and_rewind", 3), (1.6, "edit", {"hour": 1} | IMMEDIATELY)),
+        name_no_period,
+        "neither paid",
+    ),
     "immediate gap": (moved("day", {"hour": 17}, {"hour": 9} | IMMEDIATELY, 2), name_no_period, "neither paid"),
 }
 

@@ -127,7 +127,7 @@ def test_a_month_that_a_new_shift_leaves_without_a_payday_is_outstanding():
     ],
 )
 def test_the_bank_notices_a_wrong_cutover(old, new, mutate, violation, monkeypatch):
-    plan = payroll_plan(old, NEXT, (SUNDAY, 20, "edit", {"days": new}))
+    plan = payroll_plan(old, NEXT, (SUNDAY + 30, 20, "edit", {"days": new}))  # 27 October
     passed(plan)
     mutate(monkeypatch)
     with logs_silenced():

@@ -18,11 +18,18 @@ from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.outstanding import decision_causes
 from fencepost.runner.management.api.service import Management
-from fencepost.runner.management.deployment.checks import shifted_times
+from fencepost.runner.management.deployment.checks import later_starts, shifted_times
 from fencepost.runner.owner import moved_edits
+from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.shift import moves, replanning
 from tests.explore.simulate.chains.plans import STEP_S
-from tests.explore.simulate.cutover_faults import always_wait, never_wait
+from tests.explore.simulate.cutover_faults import (
+    always_wait,
+    count_omitted_times,
+    doubt_every_former_time,
+    never_wait,
+    refuse_no_dropped_run,
+)
 from tests.explore.simulate.dates.plans import date_plan
 from tests.explore.simulate.operations import cluster
 from tests.explore.simulate.pairs.plans import pair_plan
@@ -33,10 +40,12 @@ from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
 from tests.explore.simulate.test_careless_plans import daily
 from tests.explore.simulate.test_chain_plans import INVOICE, PRICE
+from tests.explore.simulate.test_date_plans import dated
 from tests.explore.simulate.test_payday_plans import (
     CLOSE_MONDAY,
     FRIDAY,
     MONDAY,
+    NEXT,
     OPEN_MONDAY,
     OVERDUE_IN_A_PAUSE,
     PREVIOUS,
@@ -132,6 +141,18 @@ def warn_of_no_shifted_time(patch):
     patch.setattr(shifted_times, "_MAX_NAMED", 0)
 
 
+def begin_a_span_at_an_earlier_one(patch):
+    patch.setattr(Feature.REPEATED_REWINDS, "since", 99)
+
+
+def record_no_omission(patch):
+    patch.setattr(later_starts, "_omitted_by_start", lambda *_: ())
+
+
+def catch_up_nothing(patch):
+    patch.setattr(due_schedules, "catch_up_at", lambda row, *_: structs.replace(row.spec.catch_up, policy="none"))
+
+
 def hourly_plan(*traits, steps=()):
     return retiming_plan([("define", 5, {key: key in traits for key in SHAPE_ODDS}), *steps])
 
@@ -212,14 +233,104 @@ CASES = {
         "paid by two runs",
     ),
     "first day that only a replaced edit had": (
-        daily((-8, "edit", {"hour": 23}), (-7, "edit", {"hour": 16}), (12, "edit", {"hour": 5})),
-        never_wait,
+        daily((-8, "edit", {"hour": 23}), (-7, "edit", {"hour": 16})),
+        refuse_no_dropped_run,
         "is not paid",
     ),
     "former time in a period that 0.12.0 repaired": (
         date_plan([(21, "inherit", 52, False), (22, "upgrade"), (31, "edit", {"hour": 1})], version=12),
         always_wait,
         "a former time stays",
+    ),
+    "former time beyond those that a wrong clock has planned": (
+        dated("day", {"hour": 17}, (1, "leap_and_rewind", 1), (4, "edit", {"hour": 21})),
+        always_wait,
+        "a former time stays",
+    ),
+    "days that a second wrong clock has missed": (
+        dated("day", {"hour": 15}, (1, "leap_and_rewind", 2), (1.5, "leap_and_rewind", 4)),
+        begin_a_span_at_an_earlier_one,
+        "neither paid nor outstanding",
+    ),
+    "weeks that a wrong clock has missed behind an omission": (
+        date_plan([(25.8, "inherit", 59, False), (25.9, "leap_and_rewind", 19), (25.9, "upgrade")], version=12),
+        leave_no_skip_outstanding,
+        "neither paid nor outstanding",
+    ),
+    "week that 0.12.0 left out, and `--immediately` fills": (
+        date_plan(
+            [
+                (33.3, "inherit", 58, False),
+                (33.3, "upgrade"),
+                (34.2, "edit", {"day": 7, "is_immediate": True}),
+                (35.3, "edit", {"day": 1}),
+            ],
+            version=12,
+        ),
+        count_omitted_times,
+        "neither paid nor outstanding",
+    ),
+    "week of an interval that 0.12.0 did not edit": (
+        date_plan([(25.8, "inherit", 59, False), (25.8, "upgrade"), (42, "edit", {"day": 2})], version=12),
+        never_wait,
+        "paid twice",
+    ),
+    "day after those in lost history": (
+        dated("day", {"hour": 17}, (1, "lose_history", 12, None), (3, "edit", {"hour": 9})),
+        doubt_every_former_time,
+        "has made work outstanding",
+    ),
+    "month after the one in lost history": (
+        payroll_plan(MONDAY, NEXT, (FRIDAY, 9, "lose_history", 48, None), (56, 9, "edit", {"days": "25"})),
+        doubt_every_former_time,
+        "did not start on its day",
+    ),
+    "first day of a schedule": (
+        dated("day", {"hour": 17}, (0.05, "edit", {"hour": 9})),
+        refuse_no_dropped_run,
+        "neither paid nor outstanding",
+    ),
+    "first month of a payroll": (
+        payroll_plan(MONDAY, NEXT, (FRIDAY, 9, "edit", {"days": "10"})),
+        refuse_no_dropped_run,
+        "0 paydays",
+    ),
+    "paused payday whose times have not changed": (
+        payroll_plan(
+            FRIDAY,
+            None,
+            (FRIDAY, 9, "pause"),
+            (FRIDAY, 20, "edit", {"timeout": "10d"}),
+            (FRIDAY, 21, "resume", True),
+            catch_up=["all", 4320],
+        ),
+        catch_up_nothing,
+        "did not start on its day",
+    ),
+    "day of a schedule that returns at once": (
+        daily((31, "delete", "payment"), (31, "edit", {"hour": 5})),
+        never_wait,
+        "is not paid",
+    ),
+    "day of a rhythm that has had a run": (
+        daily((10, "edit", {"rhythm": "weekday"}), (55, "edit", {"hour": 5})),
+        never_wait,
+        "is not paid",
+    ),
+    "date that no other zone has overtaken": (
+        daily((31, "edit", {"zone": "Pacific/Auckland"})),
+        never_wait,
+        "is not paid",
+    ),
+    "day whose former time a replaced edit brings back": (
+        daily((30, "edit", {"hour": 17}), (31, "edit", {"hour": 5}), (32, "outage", 12)),
+        leave_no_skip_outstanding,
+        "is not paid",
+    ),
+    "week of an interval that a start removes": (
+        saved_plan("new_interval_replaces_a_time_that_start_removed"),
+        record_no_omission,
+        "is not paid",
     ),
     "week of an interval, which has no periods": (
         saved_plan("new_time_precedes_a_restore_and_its_dependant"),

@@ -157,7 +157,7 @@ def test_a_time_that_only_the_new_definition_has_is_backfilled_in_its_zone():
     billing = Billing("2026-07-01T18:00Z")
     billing.put(**LONDON)
     billing.client.advance(60)
-    billing.put(**TOKYO)
+    billing.put(**TOKYO, immediately=True)
     billing.backfill("2026-07-01T00:00", "2026-07-01T18:00", force=True)
     assert billing.seen["bill"] == ["2026-07-02T00:30+09:00"]
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from fencepost.runner.checkpoint.apply.legacy.lost_omissions import record_lost
+from fencepost.runner.checkpoint.apply.legacy.left_out import record_lost
 from fencepost.runner.checkpoint.apply.once import omissions
 from fencepost.runner.checkpoint.apply.schedules.write_schedules import Edit
 from fencepost.runner.checkpoint.ops.schedule_ops import Omitted

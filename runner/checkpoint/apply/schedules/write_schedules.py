@@ -17,17 +17,16 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.access import value_changes
 from fencepost.runner.checkpoint.apply.alerts import notifications, rule_edits
 from fencepost.runner.checkpoint.apply.dependants.dependency_edits import Handover, record_handover
+from fencepost.runner.checkpoint.apply.legacy.left_out import record_left_out
 from fencepost.runner.checkpoint.apply.runs import overlap, run_limit
-from fencepost.runner.checkpoint.apply.runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.schedules import first_watermark
 from fencepost.runner.checkpoint.apply.schedules.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Cutover, RequireByTask
-from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states import occurrence, zone_history
-from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.checkpoint.tables import payloads, queries
+from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schedules import coverage, schedule_lists
 from fencepost.runner.checkpoint.tables.schedules.spec_column import encode_spec
@@ -174,7 +173,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
     _write_in_batches(commit, _RELABEL, relabelled)
     payloads.replace_all(commit.tables, targets, replaced)
     _notify_again(commit, rules)
-    _record_left_out(commit, edits)
+    _record_left_out(commit, [each for each in edits if each.required_times])
     for edit in edits:
         if edit.spec.is_rule and edit.stored is not None and edit.stored.spec.is_rule and edit.outcome != "unchanged":
             rule_edits.on_rule_edited(commit, edit.stored, principal)
@@ -214,29 +213,9 @@ def require_by_task(commit: Commit, op: RequireByTask) -> OpResult:
 
 
 def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:
-    """Record as skipped each occurrence of required work that one of these stored edits has left out by a retiming."""
     # Dependants come last, because their upstreams may leave out the same times.
     for edit in sorted(edits, key=lambda each: isinstance(each.spec.trigger, After)):
-        # A new schedule has such times only if it replaces one that did the same work.
-        if edit.stored is None and not commit.has(Feature.SETTLED_REPEATS):
-            continue
-        for at_ms in edit.required_times:
-            schedule = commit.cache.schedule(edit.schedule_id)
-            assert schedule is not None, "it was stored a moment ago"
-            will_be_planned = at_ms > schedule.watermark_ms
-            if not will_be_planned and queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms) is None:
-                _insert_left_out(commit, schedule, at_ms)
-
-
-def _insert_left_out(commit: Commit, schedule: Schedule, at_ms: int) -> None:
-    """A new dependant waits for an upstream that has yet to do this time's work, so that no backfill bypasses that."""
-    upstream = coverage.upstream_of(commit.tables, schedule)
-    awaited = None if upstream is None else queries.run_or_skip_at(commit.tables, upstream.schedule_id, at_ms)
-    run = awaited if isinstance(awaited, Run) else None
-    if awaited is None or is_done(awaited) or (run is not None and run.state is RunState.SUCCEEDED):
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.RETIMED)
-    else:
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.NOT_SUCCEEDED, None if run is None else run.run_id)
+        record_left_out(commit, edit.schedule_id, edit.required_times, is_new=edit.stored is None)
 
 
 def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[object, ...]]) -> None:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.models.periods import period_label
-from fencepost.runner.calendar import BadExpression, next_occurrence, next_run
+from fencepost.runner.calendar import BadExpression, Timing, next_occurrence, next_run
 from fencepost.runner.calendar.cutover import Side, unit_in
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Unit, length_ms, per_of, period_in, unbounded, unit_of
@@ -40,6 +40,7 @@ from fencepost.runner.planning.cutovers import (
     decide,
     first_time_without_wait_ms,
     listed_past_times,
+    omitted_times_ms,
 )
 from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift.moves import upcoming
@@ -48,8 +49,8 @@ from fencepost.runner.schedule_spec import MAX_MOVE_MS, After, Manual, ScheduleS
 
 _MAX_ZONE_DIFFERENCE_MS: Final = 26 * 3_600_000
 _MAX_NAMED: Final = 4
-"""How many added or lost runs a warning examines. Between zones, a daily job has two at most."""
-_UNDO: Final = "keep or restore the former definition until after that run"
+"""How many added or lost runs get a warning. Between zones, a daily job has two at most."""
+_IF_IMMEDIATE: Final = {Code.DROPPED_RUN: Code.IMMEDIATE_GAP, Code.REPEATED_BACKFILL: Code.IMMEDIATE_REPEAT}
 _RESUME: Final = "end the pause before that time, or backfill it afterwards"
 
 
@@ -82,6 +83,19 @@ class Change(NamedTuple):
         return not (is_inherited or isinstance(self.spec.trigger, After | Manual))
 
 
+class Doubt(NamedTuple):
+    """A run that a change drops from its period, or adds to it.
+
+    Attributes:
+        finding: what to report if the schedule's records confirm that.
+        span_ms: the inclusive times at which the period may have had a run in its place.
+    """
+
+    change: Change
+    finding: Finding
+    span_ms: tuple[int, int]
+
+
 class Verdict(NamedTuple):
     """The result of checking a change.
 
@@ -92,20 +106,7 @@ class Verdict(NamedTuple):
     findings: Sequence[Finding] = ()
     decision: Decision | None = None
     until_ms: int | None = None
-
-
-class Doubt(NamedTuple):
-    """A run that a change drops from its period, or adds to it.
-
-    Attributes:
-        span_ms: the inclusive times at which the period may have had a run in its place.
-        fix: how to get a dropped run; None for an added one.
-    """
-
-    change: Change
-    facts: dict[str, str]
-    span_ms: tuple[int, int]
-    fix: str | None
+    doubts: Sequence[Doubt] = ()
 
 
 def may_change_times(context: Context, spec: ScheduleSpec) -> bool:
@@ -182,13 +183,17 @@ def check_change(context: Context, change: Change) -> Verdict:
         if change.concerns_after or not context.commit.has(Feature.CUTOVERS):
             return _check_without_cutover(context, change)
         decision = decide(change.source, change.new_root[1], spec, retiming, context.commit.head)
-        findings = _check_without_cutover(context, change).findings if retiming.is_immediate else ()
+        if retiming.is_immediate:
+            return _check_without_cutover(context, change)._replace(decision=decision)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return Verdict()
+    findings = []
     if decision is not None and decision.comparison is not None and not decision.comparison.boundary.is_in_order:
         former_ms, _, first_ms = decision.comparison.boundary
         facts = {"former": format_timestamp(former_ms or 0), "first": format_timestamp(first_ms or 0)}
         findings = [Finding(Code.DATES_OUT_OF_ORDER, spec.qualified_name, facts)]
+    elif decision is not None and (lost_ms := decision.cutover.lost_until_ms) and not spec.is_delivery:
+        findings = [Finding(Code.LOST_TO_RESTORE, spec.qualified_name, {"at": format_timestamp(lost_ms)})]
     return Verdict(findings, decision)
 
 
@@ -204,11 +209,12 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
     if root_spec is spec:
         successor = replace(successor, former_times=None)
     past_ms = listed_past_times(root_spec, root_row, head)
-    found = compare_rows(change.old_root, successor, head.now_ms, change.retiming.since_ms, past_ms)
+    found = compare_rows(change.old_root, successor, head.now_ms, change.retiming, past_ms)
     if found is None:
         return Verdict()
     if change.retiming.is_immediate:
-        return Verdict(list(_warn_of_effects(spec, found, min(past_ms, default=head.now_ms + 1) - 1)))
+        effects = list(_warn_of_effects(change, found, min(past_ms, default=head.now_ms + 1) - 1))
+        return _doubt_repeats(change, found, effects, head.now_ms)
     are_frequent = [unit_in(each) is Unit.MINUTE for each in (found.old.recurring, found.new.recurring) if each]
     if all(are_frequent):
         return Verdict()  # nobody could apply it in the right second
@@ -217,29 +223,48 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
     facts = {"version": str(Feature.CUTOVERS.since)}
     at_ms = first_time_without_wait_ms(change.old_root, successor, found, head.now_ms)
     # To wait for a former run would repeat one that a restore has lost.
-    if at_ms is not None and not found.is_lost(change.retiming.backup_ms, head.restored_ms):
+    if at_ms is not None and not found.lost_until_ms(change.retiming.backup_ms, head.restored_ms):
         facts["after"] = format_timestamp(at_ms)
     code = Code.UPSTREAM_MUST_WAIT if change.concerns_after else Code.CUTOVER_NEEDS_UPGRADE
     return Verdict([Finding(code, spec.qualified_name, facts)])
 
 
-def _warn_of_effects(spec: ScheduleSpec, found: Comparison, after_ms: int) -> Iterator[Finding]:
+def _warn_of_effects(change: Change, found: Comparison, after_ms: int) -> Iterator[Finding]:
     """Name the periods that a change repeats or leaves out because it does not wait."""
+    spec, row = change.spec, change.old_root
     former_ms, withheld_ms, _ = found.boundary
-    code = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
-    gained = _periods_between(found.new, max(after_ms, (spec.start_ms or 0) - 1), withheld_ms or 0)
-    lost = _periods_between(found.old, found.old.passed_ms, former_ms or 0)
+    # The former times before one that a wrong clock has run count as passed, but are still to come.
+    has_run_early = any(last_ms > after_ms for _, last_ms in row.early_spans_ms)
+    passed_ms = max(after_ms, row.watermark_ms) if has_run_early else found.old.passed_ms
+    gained = _periods_between(row, found.new, max(after_ms, (spec.start_ms or 0) - 1), withheld_ms or 0)
+    lost = _periods_between(row, found.old, passed_ms, former_ms or 0)
     # Under `shift`, a period can lose its run to a new time that has passed. That one is no further run.
-    yield from (Finding(code, spec.qualified_name, facts) for period, facts in gained.items() if period not in lost)
-    yield from (Finding(Code.IMMEDIATE_GAP, spec.qualified_name, facts) for facts in lost.values())
+    repeat = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
+    for code, periods, others in ((repeat, gained, lost), (Code.IMMEDIATE_GAP, lost, gained if has_run_early else {})):
+        compared = islice(periods.items(), MAX_PER_PERIOD // 2)  # `others` may stop short of the later ones
+        for facts in islice((facts for period, facts in compared if period not in others), _MAX_NAMED):
+            yield Finding(code, spec.qualified_name, facts)
 
 
-def _periods_between(side: Side, after_ms: int, until_ms: int) -> dict[str, dict[str, str]]:
-    """Return each period that has an occurrence in a span, with the first of them."""
+def _doubt_repeats(change: Change, found: Comparison, effects: Sequence[Finding], now_ms: int) -> Verdict:
+    """Set apart the warning of a further run in a period whose former time may not have run, as after a pause."""
+    source, former_ms = change.source, found.boundary.former_ms or 0
+    is_idle = _is_passed_over(source, former_ms, now_ms) or former_ms in omitted_times_ms(source, found.old)
+    if change.concerns_after or source.spec.shadow or not is_idle:
+        return Verdict(effects)
+    period = _period_facts(found.old, former_ms)["period"]
+    doubted = [each for each in effects if each.code is not Code.IMMEDIATE_GAP and each.facts["period"] == period]
+    doubts = [Doubt(change, each, (former_ms, former_ms)) for each in doubted]
+    return Verdict([each for each in effects if each not in doubted], doubts=doubts)
+
+
+def _periods_between(row: Schedule, side: Side, after_ms: int, until_ms: int) -> dict[str, dict[str, str]]:
+    """Return each period that has an occurrence in a span, with the first of them. None runs in an early span."""
     periods: dict[str, dict[str, str]] = {}
-    for at_ms in islice(takewhile(lambda each: each <= until_ms, side.times_after(after_ms)), _MAX_NAMED):
-        facts = _period_facts(side, at_ms)
-        periods.setdefault(facts["period"], facts)
+    for at_ms in islice(takewhile(lambda each: each <= until_ms, side.times_after(after_ms)), MAX_PER_PERIOD):
+        if row.early_until_ms(at_ms) is None:
+            facts = _period_facts(side, at_ms)
+            periods.setdefault(facts["period"], facts)
     return periods
 
 
@@ -263,36 +288,46 @@ def find_doubts(context: Context, change: Change) -> Iterator[Doubt]:
         if context.commit.now_ms - coverage_of(source).created_ms < reach_ms:
             edited = context.row_after(spec)
             if source.deleted_ms is None:
-                yield from _unmatched_first_run(context, change, source, edited, _UNDO)
+                yield from _unmatched_first_run(context, change, source, edited, Code.DROPPED_RUN)
             if change.is_backfilled:
-                yield from _unmatched_first_run(context, change, edited, source, None)
+                yield from _unmatched_first_run(context, change, edited, source, Code.REPEATED_BACKFILL)
 
 
 def _idle_former_times(context: Context, change: Change, found: Comparison) -> Iterator[Doubt]:
     """Yield the former times that stand in for new ones, and that a pause or an exclusion may keep from running."""
     source, now_ms = change.source, context.commit.now_ms
     former_ms, withheld_ms, _ = found.boundary
+
+    def doubt(code: Code, at_ms: int, **facts: str) -> Doubt:
+        finding = Finding(code, change.spec.qualified_name, _period_facts(found.old, at_ms) | facts)
+        return Doubt(change, finding, (at_ms, at_ms))
+
     if former_ms is None:
         return
-    if former_ms <= now_ms < (withheld_ms or 0):
-        # Other times were in force before the known ones, so the lack of a record shows nothing.
-        since_ms = max(known_since_ms(source), coverage_of(source).created_ms)
-        is_passed_over = former_ms <= source.watermark_ms or _is_excused(source, former_ms, now_ms)
-        if is_passed_over and former_ms > since_ms and not is_pruned(source, former_ms):
-            fix = f"apply again with --immediately, to run it at {format_timestamp(withheld_ms or 0)}"
-            yield Doubt(change, _period_facts(found.old, former_ms), (former_ms, former_ms), fix)
+    if now_ms < (withheld_ms or 0) and _is_passed_over(source, former_ms, now_ms):
+        fix = f"apply again with --immediately, to run it at {format_timestamp(withheld_ms or 0)}"
+        yield doubt(Code.IDLE_PERIOD, former_ms, fix=fix)
     coming_ms = takewhile(lambda at_ms: at_ms <= former_ms, found.old.times_after(found.old.passed_ms))
     for at_ms in islice(coming_ms, _MAX_NAMED) if former_ms > found.old.passed_ms else ():
-        if _is_skipped(source, at_ms):
+        if _is_skipped(whole_timing(source), at_ms):
             continue
-        if change.spec.exclude and _is_skipped(context.row_after(change.spec), at_ms):
-            yield Doubt(change, _period_facts(found.old, at_ms), (at_ms, at_ms), _UNDO)
+        edited = whole_timing(context.row_after(change.spec)) if change.spec.exclude else None
+        if edited is not None and _is_skipped(edited, at_ms):
+            if not _is_skipped(replace(edited, splice=None), withheld_ms or 0):  # or the period is omitted on purpose
+                yield doubt(Code.DROPPED_RUN, at_ms)
         elif source.resume_ms is not None and _is_excused(source, at_ms, source.resume_ms - 1):
-            yield Doubt(change, _period_facts(found.old, at_ms), (at_ms, at_ms), _RESUME)
+            yield doubt(Code.IDLE_PERIOD, at_ms, fix=_RESUME)
 
 
-def _is_skipped(row: Schedule, at_ms: int) -> bool:
-    found = next_occurrence(whole_timing(row), at_ms - 1)
+def _is_passed_over(row: Schedule, at_ms: int, now_ms: int) -> bool:
+    """Return whether a past occurrence has certainly not run, unless it has a record."""
+    # Other times were in force before the known ones, so the lack of a record shows nothing.
+    is_known = max(known_since_ms(row), coverage_of(row).created_ms) < at_ms <= now_ms and not is_pruned(row, at_ms)
+    return is_known and (at_ms <= row.watermark_ms or _is_excused(row, at_ms, now_ms))
+
+
+def _is_skipped(timing: Timing, at_ms: int) -> bool:
+    found = next_occurrence(timing, at_ms - 1)
     return found is not None and found.at_ms == at_ms and found.skipped is not None
 
 
@@ -306,41 +341,55 @@ def _is_excused(row: Schedule, at_ms: int, end_ms: int) -> bool:
 
 
 def _unmatched_first_run(
-    context: Context, change: Change, row: Schedule, other: Schedule, fix: str | None
+    context: Context, change: Change, row: Schedule, other: Schedule, code: Code
 ) -> Iterator[Doubt]:
-    """Yield a coming run that `other` lacks, if its own time in that period precedes the schedule's creation."""
+    """Yield a coming run that `other` lacks, because its own time in that period is one that no cutover counts.
+
+    That is a time before the creation or, until the schedule's first occurrence, any time that has passed.
+    """
     head, created_ms = context.commit.head, coverage_of(change.source).created_ms
     present_ms = min(listed_past_times(change.spec, change.new_root[1], head), default=head.now_ms + 1) - 1
-    runs, others = ((each.at_ms for each in without_skips(upcoming(version, present_ms))) for version in (row, other))
+    runs, others = (_coming_times_ms(each, present_ms) for each in (row, other))
     if (first_ms := next(runs, None)) is None:
         return
-    timing, other_timing = whole_timing(row).in_force(first_ms), unbounded(whole_timing(other))
+    timing, other_timing = whole_timing(row).in_force(first_ms), unbounded(replace(whole_timing(other), splice=None))
     if (unit := unit_of(timing.trigger)) is None:
         return
     period = period_in(unit, first_ms, timing.zone)
     span, other_span = period.span_in(timing.zone), period.span_in(other_timing.zone)
     early = next_run(other_timing, other_span.start_ms - 1)
-    if early is None or early.at_ms > created_ms or not other_span.covers(early.at_ms):
+    first = next_occurrence(unbounded(whole_timing(change.source)), created_ms)
+    uncounted_ms = present_ms if first is not None and first.at_ms > present_ms else created_ms
+    if early is None or early.at_ms > uncounted_ms or not other_span.covers(early.at_ms):
         return
     matched = sum(1 for _ in islice(takewhile(lambda at_ms: at_ms < other_span.end_ms, others), MAX_PER_PERIOD))
     for at_ms in islice(takewhile(span.covers, chain([first_ms], runs)), matched, min(matched + 1, MAX_PER_PERIOD)):
-        yield Doubt(change, _period_facts(Side([timing], 0), at_ms), (other_span.start_ms, created_ms), fix)
+        finding = Finding(code, change.spec.qualified_name, _period_facts(Side([timing], 0), at_ms))
+        yield Doubt(change, finding, (other_span.start_ms, created_ms))
+
+
+def _coming_times_ms(row: Schedule, present_ms: int) -> Iterator[int]:
+    """A run that waits for a business day has passed, and no edit drops it."""
+    return (each.at_ms for each in without_skips(upcoming(row, present_ms)) if each.at_ms > present_ms)
 
 
 def check_doubt(context: Context, doubt: Doubt) -> Iterator[Finding]:
     """Report a dropped run unless its period has had another, and an added one if it has."""
-    change, facts, span_ms, fix = doubt
+    change, finding, span_ms = doubt
     spec, schedule_id = change.spec, change.source.schedule_id
     at_ms = max(coverage.recorded_times(context.db, schedule_id, span_ms, 1, newest=True), default=span_ms[1])
     record = queries.run_or_skip_at(context.db, schedule_id, at_ms)
-    has_run = record is not None and record.reason != "excluded"
-    if has_run != (fix is None):
+    is_dropped = finding.code in {Code.DROPPED_RUN, Code.IDLE_PERIOD}
+    if is_dropped == (record is not None and record.reason != "excluded"):
         return
     work = [each for each in work_after_apply(context, spec) if not each.shadow]
-    payments = list(filter(is_not_idempotent, work))
-    if fix is not None and (payments or any(each.is_required for each in work)):
-        yield Finding(Code.IDLE_PERIOD, spec.qualified_name, facts | {"fix": fix})
-    elif fix is None and payments:
-        code = Code.IMMEDIATE_REPEAT if change.retiming.is_immediate else Code.REPEATED_BACKFILL
-        is_held = spec.once or all(each.once for each in payments)
-        yield Finding(Code.IMMEDIATE_UNDER_ONCE if is_held else code, spec.qualified_name, facts)
+    payments, code = list(filter(is_not_idempotent, work)), finding.code
+    if is_dropped and not (payments or any(each.is_required for each in work)):
+        return
+    if code is Code.REPEATED_BACKFILL and not payments:
+        return
+    if code is Code.REPEATED_BACKFILL and (spec.once or all(each.once for each in payments)):
+        code = Code.IMMEDIATE_UNDER_ONCE
+    yield Finding(
+        _IF_IMMEDIATE.get(code, code) if change.retiming.is_immediate else code, finding.schedule, finding.facts
+    )

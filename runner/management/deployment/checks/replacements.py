@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Retiming
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
@@ -87,7 +87,8 @@ def _start_without_repeat_ms(context: Context, new: ScheduleSpec, old: Schedule)
     if (root := root_after_apply(context, new)) is None:
         return None
     try:
-        found = compare_rows(coverage.root_of(context.db, old), edited_row(root[1], root[0], head, None), head.now_ms)
+        successor = edited_row(root[1], root[0], head, None)
+        found = compare_rows(coverage.root_of(context.db, old), successor, head.now_ms, Retiming(old.spec.full_name))
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return None
     withheld_ms = None if found is None else found.boundary.withheld_ms

@@ -122,6 +122,8 @@ class Bank:
         self._launches, self._dues, self._closed = [], [], []
         self.next_runs = NextRuns(now, report, self.counts)
         self._missed = []  # the dues that nobody is owed, such as those of deleted accounts
+        self._printed = set()  # the local times of the next runs that applies printed
+        self._first_printed = now()  # by the latest apply that printed any; the cutover withholds earlier new times
         self._repeats = set()  # the dates whose periods `--immediately` said that it repeats
         self._named = {}  # by run ID, the `per` and a date of the period that its trigger named
         self._resolved = []  # the account, `per` and dates of each resolved period, and whether it is done
@@ -189,7 +191,7 @@ class Bank:
             period = period_of(per, launch.day)
             is_announced = any(period_of(per, day) == period for day in self._repeats)
             for other in earlier:
-                may_repeat = is_announced or self._are_an_interval_apart(other, launch) or self._predates_all(other)
+                may_repeat = is_announced or self._are_an_interval_apart(other, launch)
                 if period_of(per, other.day) == period and not may_repeat:
                     runs = f"{other.run_id} for {other.day} and {launch.run_id} for {launch.day}"
                     self._report(f"invariant 35: a period was paid by two runs: the {per} of {launch.account}, {runs}")
@@ -265,6 +267,10 @@ class Bank:
         """Record the next runs that an apply printed. No other time may launch before them."""
         self.next_runs.withdraw()
         self.next_runs.announced(runs)
+        self._first_printed = min(runs, default=self._first_printed)
+        for at in runs:
+            files = (terms.timetable.between(at - timedelta(seconds=1), at) for _, terms in reversed(self._history))
+            self._printed.update(next(filter(None, files), ()))
 
     def immediately(self, repeats, gaps):
         """Record the periods that `--immediately` said that it repeats and leaves out. `once` still holds."""
@@ -293,9 +299,8 @@ class Bank:
             return []
         resumes = period_of(new.unit, next(new.timetable.after(self._now())).date())
         earlier = takewhile(lambda each: period_of(new.unit, each.date()) < resumes, old.timetable.after(self._now()))
-        times = [each for each in earlier if self._has_time_in(new.timetable, new.unit, each.date())]
-        if not passed:  # no edit has made a difference yet
-            times = [each for each in times if self._has_time_in(self._history[0][1].timetable, new.unit, each.date())]
+        planned = (each for each in earlier if each >= self._first_printed or old.timetable.start is not None)
+        times = [each for each in planned if self._has_time_in(new.timetable, new.unit, each.date())]
         is_excused = self._may_have_ended(old) or self._may_have_ended(new)
         return _dues_of(account, old.timetable, new.unit, times, is_displaced=True, is_excused=is_excused)
 
@@ -388,8 +393,10 @@ class Bank:
         dues = [] if item.is_manual else [each for each in self._dues if each.account == item.account]
         # An omitted time moves by a second if the new trigger has it too.
         margin = timedelta(seconds=1)
-        if occurrences := [each for each in dues if item.first - margin <= each.local <= item.last + margin]:
-            return {each.local.date() for each in occurrences}
+        # The replacement of an edit brings back a time that was never a due.
+        times = [*(each.local for each in dues), *(self._printed if dues else ())]
+        if days := {each.date() for each in times if item.first - margin <= each <= item.last + margin}:
+            return days
         # A manual run has the zone of its time. A backfill of a time that was never due has that of any later one.
         zones = [terms.timetable.zone for at, terms in self._history if at <= item.first][-1:]
         if not item.is_manual:
@@ -460,19 +467,14 @@ class Bank:
         return any(each.local.date() > due.local.date() and not each.is_displaced for each in earlier)
 
     def _is_too_soon(self, due):
-        """Return whether less than half an interval has passed since a time of another trigger."""
+        """Return whether a time of another trigger is less than half an interval before it, or takes its place."""
         others = (each for each in (*self._dues, *self._missed) if _keeps_only_the_gap(each.times, due.times))
-        return any(timedelta(0) < due.local - each.local < HALF_A_WEEK for each in others)
+        earliest = -HALF_A_WEEK if due.is_displaced else timedelta(0)
+        return any(earliest < due.local - each.local < HALF_A_WEEK for each in others)
 
     def _are_an_interval_apart(self, first, second):
         has_interval = any(not terms.timetable.has_periods for _, terms in self._history)
         return self.is_plain and has_interval and abs(second.day - first.day) >= HALF_A_WEEK - timedelta(days=1)
-
-    def _predates_all(self, launch):
-        """Return whether a backfill ran a time from before the creation, which no cutover counts."""
-        created_at, terms = self._history[0]
-        is_earlier = launch.day <= created_at.astimezone(ZoneInfo(terms.timetable.zone)).date()
-        return self.is_plain and is_earlier and not self._has_time_in(terms.timetable, terms.unit, launch.day)
 
     def _follows_manual_payment(self, due):
         """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""

@@ -1,7 +1,7 @@
 """Counts payments by the local dates that the jobs receive. It imports no product code, and computes no cutover."""
 
 from collections import Counter
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -34,7 +34,7 @@ class Oracle:
         self._launches = []
         self._repeats, self._gaps = Counter(), set()  # the periods that `--immediately` printed
         self._stretches = set()  # of time that a `start` left out, or that a restore lost
-        self._inherited_at = now()
+        self._inherited_at, self._first_period = now(), date.max
         self._decided_until = now()  # no cutover precedes a repair of 0.12.0, or a time of a wrong clock
 
     def launches(self):
@@ -62,6 +62,12 @@ class Oracle:
             self.launched(name, local)
         for first, last in pages:
             self.disturbed(first, last)
+
+    def owe_first_run(self):
+        """Record that no edit may drop the first time of the first file."""
+        first, now = self.files[0], self._now()
+        periods = map(self._period_of, first.between(now, now + timedelta(days=3 * PERIOD_DAYS[first.unit] + 2)))
+        self._first_period = next(each for each in periods if each >= (first.listed_from or each))
 
     def launched(self, name, local):
         if name.startswith(PAYMENT):
@@ -104,6 +110,11 @@ class Oracle:
         """Record how far a wrong clock has planned. The new times up to then count as passed."""
         self._decided_until = max(self._decided_until, until)
 
+    def rewound(self, first, last):
+        """Record the span in which a rewind said that nothing runs. It may page only if it begins with an omission."""
+        if self.periods_of(first, first) & self._disturbed:
+            self.disturbed(first, last)
+
     def disturbed(self, first, last):
         """Record a stretch that a `start` leaves out, or that a restore loses. Only its periods may page."""
         self._stretches.add((first, last))
@@ -121,7 +132,7 @@ class Oracle:
                 self._report(f"an edit of the times alone has made work outstanding: {first}")
 
     def check(self, until, spans, *, is_required):
-        """Account for the periods from the first payment until before that of `until`, given the outstanding items."""
+        """Account for the periods from the first one that is owed until before that of `until`, given the outstanding items."""
         self.next_runs.expire()
         self.check_outstanding(spans)
         if not self.paid:
@@ -139,7 +150,7 @@ class Oracle:
 
     def _check_periods(self, until, explained):
         unit = self.files[-1].unit
-        for period in periods_between(unit, min(self.paid), until.date())[:-1]:
+        for period in periods_between(unit, min(self._first_period, *self.paid), until.date())[:-1]:
             if period not in self.paid:
                 self.counts["unpaid periods"] += 1
                 if period not in explained:

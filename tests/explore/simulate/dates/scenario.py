@@ -1,6 +1,7 @@
 """Runs a date plan with a scripted worker. Its operator uses neither `strict` nor `force`, and follows each refusal."""
 
 import asyncio
+import re
 import shlex
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
@@ -20,6 +21,8 @@ from tests.support.item_commands import unmarked_command_of
 
 LOAD = "load"
 _IDLE_PERIOD = "gets no run at"
+_LOST_TO_RESTORE = "may have run before the cluster was restored"
+_EARLY_SPAN = re.compile(r"will not run from (\S+Z) to (\S+Z)")
 _OVERDUE_AT = "is in the past, so it is due immediately"
 
 
@@ -69,7 +72,7 @@ class DateScenario(Deployment):
 
     async def _set_up(self):
         self._file = self._previous_times = self._applied_at = None
-        self._has_had_start = False
+        self._has_had_start, self._idle_until = False, []
         self._start_worker()
 
     def _start_worker(self):
@@ -81,7 +84,8 @@ class DateScenario(Deployment):
 
     async def _finish(self):
         if self._file is not None:
-            last = max(self._now(), self._file.start or self._now(), *(each.local for each in self.oracle.launches()))
+            launched = (each.local for each in self.oracle.launches())
+            last = max(self._now(), self._file.start or self._now(), *self._idle_until, *launched)
             await self._wait(
                 (last - self._now()).total_seconds() + (2 * PERIOD_DAYS[self._file.times.unit] + 4) * DAY_S
             )
@@ -128,7 +132,8 @@ class DateScenario(Deployment):
             return await self._deploy(file)
         if not accepted and (later := announcements.time_to_apply(reply["detail"])) is not None:
             self.oracle.counts["edits that were applied later"] += 1
-            if self.cluster.version == self.cluster.latest_version and file.load_times == self._file.load_times:
+            can_wait = self.cluster.version == self.cluster.latest_version and file.load_times == self._file.load_times
+            if can_wait and not (announcements.DROPS_A_RUN in reply["detail"] and later < self._first_period_until):
                 self.report(f"an edit of the times alone has to be applied later: {reply}")
             await self._wait((later - self._now()).total_seconds() + 60)
             accepted, reply = await self._post("apply", self._body(file))
@@ -153,8 +158,11 @@ class DateScenario(Deployment):
             oracle.counts["immediate edits"] += 1
             oracle.forced(announcement.repeats, announcement.gaps)
         elif file._replace(times=former.times) == former and file.start is None:
-            may_be_idle = self._has_had_start or self._now() < self._first_period_until
-            expected = (_OVERDUE_AT, *[_IDLE_PERIOD] * may_be_idle)
+            expected = (
+                _OVERDUE_AT,
+                *[_IDLE_PERIOD] * self._has_had_start,
+                *[_LOST_TO_RESTORE] * oracle.counts["restores"],
+            )
             for warning in (each for each in reply.get("warnings", ()) if not any(text in each for text in expected)):
                 self.report(f"an edit of the times alone got a warning: {warning}")
         if file.times != former.times:
@@ -187,6 +195,8 @@ class DateScenario(Deployment):
         listed_from = following if shape.get("is_listed") else None
         file = File(Times(unit, **times, has_origin=shape["has_origin"], listed_from=listed_from))
         self._accepted(file, await self._require("apply", self._body(file)), is_immediate=False)
+        if shape["is_required"] or not shape.get("is_idempotent"):
+            self.oracle.owe_first_run()
 
     async def do_inherit(self, number, follows_advice):
         """Take over the log of an opening, whose last command is the latest edit."""
@@ -247,7 +257,7 @@ class DateScenario(Deployment):
         self.oracle.next_runs.expire()
         self.oracle.disturbed(since, self._now())
         self._working.cancel()
-        self.cluster.restore(image, freeze=True)
+        self.cluster.restore(image, freeze=True, backup_ms=int(since.timestamp() * 1000))
         await self.cluster.start()
         self._start_worker()
         self.oracle.counts["restores"] += 1
@@ -266,8 +276,11 @@ class DateScenario(Deployment):
             for _ in range(2):
                 await self._wait(3 * self.timing.clock_steady_s)
                 self.cluster.pulse_in(0)
-        while not (await self._require("clock/rewind", {}))["finished"]:
+        while not (reply := await self._require("clock/rewind", {}))["finished"]:
             await self._wait(1)
+        for first, last in (map(datetime.fromisoformat, each) for each in _EARLY_SPAN.findall(str(reply))):
+            self.oracle.rewound(first, last)
+            self._idle_until.append(last)
         await self._wait(30)  # for a new owner
         self.oracle.counts["rewinds"] += 1
 

@@ -98,13 +98,13 @@ class Cluster:
         self.version = self._node.cluster_version = ops.VERSION
         self.pulse_in(0)
 
-    def restore(self, image, *, freeze=False):
+    def restore(self, image, *, freeze=False, backup_ms=None):
         self.stop()
         self._generation += 1
         self.log = FakeLog()
         self.log.db.deserialize(image)
-        declared = Restore(self._generation, self.clock.wall_ms(), "recovery", "all gone", self.version, freeze)
-        restore(self.log.db, declared)
+        now_ms = self.clock.wall_ms()
+        restore(self.log.db, Restore(self._generation, now_ms, "recovery", "all gone", self.version, freeze, backup_ms))
 
     async def get(self, path, **query):
         return await self._request("GET", path, query, b"", {})

@@ -162,7 +162,7 @@ class Bank:
         """Record an apply, and return the paydays that it moves into the past.
 
         Args:
-            listed: the local nominal times that `next` then lists.
+            listed: the local nominal times that `next` then lists, each with the reason for its skip.
         """
         now, forecast = self._now(), self._forecast
         former, doubted_until = forecast.terms or terms, self._doubted_until()
@@ -196,6 +196,7 @@ class Bank:
     def _retime(self, terms, listed):
         """Adopt the times that `next` lists, if they give each period as many paydays as the file does."""
         now, forecast = self._now(), self._forecast
+        lost = {each.date() for each, skipped in listed.items() if skipped == "restored"}
         listed = [each for each in listed if each < now + 3 * MAX_MOVE_DAYS * DAY]
         nearby = dates_from(terms.date_of(now) - MAX_MOVE_DAYS * DAY, 2 * MAX_MOVE_DAYS + 1)
         own = [moved(terms, day, terms.time_on(day)) for day in nearby if terms.is_nominal(day)]
@@ -217,7 +218,7 @@ class Bank:
             self.counts["former paydays that stayed"] += 1
             if period_of(terms.per, former.date()) > current:
                 self._report(f"a former payday stays, although its period has not begun: {former}")
-            if self._restores and period_of(terms.per, former.date()) <= self._doubted_until():
+            if former.date() in lost and period_of(terms.per, former.date()) <= self._doubted_until():
                 self._superseded_until = max(self._superseded_until, former.date())
         self._check_periods(terms, {*forecast.times, *early}, listed[-1].date())
 
@@ -234,19 +235,17 @@ class Bank:
         days = dates_from(first_day - MAX_MOVE_DAYS * DAY, (last_day - first_day).days + 2 * MAX_MOVE_DAYS)
         asked = Counter(period_of(terms.per, day) for day in days if terms.is_nominal(day))
         planned = Counter(period_of(terms.per, each.date()) for each in times)
-        # In that period, only the times since the creation count.
-        since = [
-            Counter(
-                period_of(terms.per, day)
-                for day in days
-                if each.is_nominal(day) and each.time_on(day) > self._created_at
-            )
-            for each in self._history
-        ]
+        # In that period, only the first file's times since the creation are owed, and only if no file has excluded them.
+        first = self._history[0]
+        since = (day for day in days if first.is_nominal(day) and first.time_on(day) > self._created_at)
+        since = [day for day in since if period_of(terms.per, day) > first_day or self._was_always_open(day)]
+        owed = Counter(period_of(terms.per, day) for day in since)
         for period in (each for each in asked if first_day - MAX_MOVE_DAYS * DAY <= each <= last_day):
-            fewest = min(each[period] for each in since)
-            if not fewest <= planned[period] <= asked[period]:
+            if not owed[period] <= planned[period] <= asked[period]:
                 self._report(f"a retiming gives the {terms.per} of {period} {planned[period]} paydays")
+
+    def _was_always_open(self, day):
+        return all(each.is_open(day) for each in self._history)
 
     def check_announced(self, runs):
         """Check the next runs that an apply printed against the forecast, which the launches must then follow."""
@@ -326,7 +325,9 @@ class Bank:
         self._restores.append((self._now(), position))
         self._advance()
         former = (each.date() for each in self._forecast.times if not self._forecast.terms.has_time(each))
-        self._superseded_until = max([self._superseded_until, *(day for day in former if day in self._debts)])
+        paused = {day for day, each in self._forecast.coming.items() if each.due <= self._now()}
+        lost = (day for day in former if day in self._debts or day in paused)
+        self._superseded_until = max([self._superseded_until, *lost])
 
     def requested(self, account, first, last):
         """Record a backfill or rerun. It must not start a payday that is still to come."""

@@ -28,7 +28,7 @@ class RetimingScenario(Deployment):
     async def _set_up(self):
         self._first_hour = self._hour() + 1
         self._frozen_s = self._stored = None
-        self._kept_backfills = []
+        self._kept_backfills, self._has_restored = [], False
         self._start_worker()
 
     def _start_worker(self):
@@ -47,14 +47,19 @@ class RetimingScenario(Deployment):
 
     async def _apply(self, *dependants, is_immediate=False):
         body = {"schedules": [self._root | self._trigger(), *dependants]}
-        reply = await self._require("apply", body, **announcements.query(is_immediate=is_immediate))
+        accepted, reply = await self._post("apply", body, **announcements.query(is_immediate=is_immediate))
+        if not accepted:
+            assert announcements.DROPS_A_RUN in reply["detail"], reply
+            assert self._hour() < self._first_hour, reply
+            await self._apply(*dependants, is_immediate=True)
+            return
         announcement = announcements.read(reply)
         if is_immediate:
             self.oracle.counts["immediate edits"] += 1
             self.oracle.forced(announcement.repeats, announcement.gaps)
         elif self._frozen_s is None:
             for warning in reply.get("warnings", ()):
-                if self._hour() > self._first_hour or "gets no run at" not in warning:
+                if not (self._has_restored and "before the cluster was restored" in warning):
                     self.report(f"an edit of the times alone got a warning: {warning}")
         if self._stored not in {None, self._times} and len(announcement.runs) != 2:
             self.report(f"an apply did not print two runs: {reply}")
@@ -101,7 +106,8 @@ class RetimingScenario(Deployment):
         self._working.cancel()
         self.oracle.next_runs.expire()
         image, self._frozen_s, self._stored = self._backup
-        self.cluster.restore(image, freeze=True)
+        self.cluster.restore(image, freeze=True, backup_ms=int(self._frozen_s * 1000))
+        self._has_restored = True
         await self.cluster.start()
         self._start_worker()
 

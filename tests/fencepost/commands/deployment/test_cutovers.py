@@ -111,42 +111,61 @@ def test_a_pause_that_has_left_the_period_without_a_run_gets_a_warning(site):
     site.cli("enable demo/tick")
     (warning,) = site.send(daily(9))["warnings"]
     assert all(word in warning for word in (at(30), at(33), "--immediately"))
-    site.deploy(file=[daily(9)], options="--immediately")
+    assert "warnings" not in site.send(daily(9), immediately="true")
     assert finish(site) == ([6, 33, 57], [])
 
 
-@pytest.mark.parametrize("cause", ["exclusion", "pause", "creation"])
-@pytest.mark.parametrize(
-    ("work", "is_warned"), [({}, True), ({"idempotent": True, "required": False}, False)], ids=["payment", "cache"]
-)
-def test_a_dropped_run_gets_a_warning_whose_advice_brings_it_back(tmp_path, cause, work, is_warned):
-    site, window = Site(tmp_path), {"exclude": ["mon-sun 05:30-06:30"]} if cause == "exclusion" else {}
+def test_a_pause_that_will_stop_a_former_time_gets_a_warning(site):
+    site.advance(29)
+    site.cli(f"disable demo/tick --until {at(32)}")
+    (warning,) = site.send(daily(4))["warnings"]
+    assert at(30) in warning
+    site.cli("enable demo/tick")
+    assert finish(site) == ([6, 30, 52], [])
+
+
+@pytest.mark.parametrize("cause", ["exclusion", "creation"])
+@pytest.mark.parametrize("choice", ["wait", "immediately", "cache"])
+def test_a_change_that_drops_a_run_is_refused_unless_its_work_tolerates_that(tmp_path, cause, choice):
+    site, work = Site(tmp_path), {"idempotent": True, "required": False} if choice == "cache" else {}
+    moved = daily(4, **work, **{"exclude": ["mon-sun 05:30-06:30"]} if cause == "exclusion" else {})
     site.advance(4.5 if cause == "creation" else 0)
     site.deploy(file=[daily(6, **work)])
     site.advance(5)
-    if cause == "pause":
-        site.cli(f"disable demo/tick --until {at(8)}")
-    reply = site.send(daily(4, **work, **window))
-    assert [at(6) in each for each in reply.get("warnings", ())] == [True] * is_warned
-    assert f"next runs at {at(28)}" in reply["definition_notes"][-1]
-    if is_warned and cause == "pause":
-        site.cli("enable demo/tick")
-    elif is_warned:
-        site.deploy(file=[daily(6)])
-    assert finish(site, 7) == ([6] * is_warned, [])
+    if choice != "cache":
+        assert f"after {at(6)}" in site.refused(file=[moved], options="--force")
+    if choice == "wait":
+        site.advance(6, work=True)
+    reply = site.send(moved, **{"immediately": "true"} if choice == "immediately" else {})
+    assert [at(6) in each for each in reply.get("warnings", ())] == [True] * (choice == "immediately")
+    assert finish(site, 28) == ([6, 28] if choice == "wait" else [28], [])
+
+
+def test_a_day_that_is_excluded_at_both_times_is_omitted_on_purpose(site):
+    site.advance(29)
+    assert "warnings" not in site.send(daily(4, exclude=[at(30)[:10]]))
+    assert finish(site) == ([6, 52], [])
 
 
 @pytest.mark.parametrize(
     ("hours", "dropped"),
-    [(["6", "7"], None), (["3", "4"], None), (["3", "6", "4"], 6), (["6,18", "4,17"], 18), (["6", "18", "5"], None)],
+    [
+        (["6", "7"], None),
+        (["3", "4"], None),
+        (["3", "6", "4"], 6),
+        (["3", "6", "5"], 6),
+        (["6,18", "4,17"], 18),
+        (["6", "18", "5"], None),
+    ],
 )
-def test_only_a_first_run_that_is_really_dropped_gets_a_warning(tmp_path, hours, dropped):
+def test_only_a_first_run_that_is_really_dropped_is_refused(tmp_path, hours, dropped):
     site = Site(tmp_path)
     site.advance(4.5)
     for hour in hours:
         site.advance((site.clock.now_ms - NOW_MS) / HOUR_MS + 0.25)
-        warnings = site.send(daily(hour)).get("warnings", ())
-    assert [at(dropped or 0) in each for each in warnings] == [True] * bool(dropped)
+        reply = site.send(daily(hour))
+    assert "warnings" not in reply
+    assert f"after {at(dropped)}" in reply["detail"] if dropped else "schedules" in reply
 
 
 def test_a_later_time_may_not_repeat_a_backfilled_first_period(tmp_path):
@@ -218,8 +237,19 @@ def test_a_later_time_does_not_pay_again_whatever_became_of_the_first_run(tmp_pa
 
 def test_a_former_time_is_skipped_if_the_new_one_may_have_run_in_lost_history(site):
     site.restore(28.5)
-    site.deploy(file=[daily(4)])
+    (warning,) = site.send(daily(4))["warnings"]
+    assert at(30) in warning
     assert finish(site) == ([6, 52], ["restored"])
+
+
+@pytest.mark.parametrize(("edited", "result"), [(49, ([6, 30, 73], ["restored"])), (25, ([6, 33, 57, 73], []))])
+def test_a_former_time_is_skipped_if_a_lost_edit_may_have_brought_back_an_earlier_one(site, edited, result):
+    for hour in (25, 30, 33, 49):
+        site.advance(hour, work=True)
+        site.deploy(file=[daily(9 if hour >= edited else 6)])
+    site.restore(55)
+    site.deploy(file=[daily(1)])
+    assert finish(site, 73) == result
 
 
 @pytest.mark.parametrize(("checked", "hour", "launched"), [(29.999, 7, [6, 30, 55]), (28.999, 5, [6, 30, 53])])
