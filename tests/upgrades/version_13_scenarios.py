@@ -67,7 +67,7 @@ def clock_is_rewound_twice():
     driver.finish(run_id, launch(driver, run_id))
     driver.do(RewindClock(driver.operation(), 5_000))
     driver.now_ms = 300_000
-    driver.materialise(300_000, missed=(Missed(6_000, 300_000, 2, "missed_window"),))
+    driver.materialise(missed=(Missed(6_000, 300_000, 2, "missed_window"),))
     driver.do(RewindClock(driver.operation(), 5_000))
 
 

@@ -252,8 +252,8 @@ CASES = {
         begin_a_span_at_an_earlier_one,
         "neither paid nor outstanding",
     ),
-    "weeks that a wrong clock has missed behind an omission": (
-        date_plan([(25.8, "inherit", 59, False), (25.9, "leap_and_rewind", 19), (25.9, "upgrade")], version=12),
+    "days that a wrong clock has missed behind an omission": (
+        dated("day", {"hour": 17}, (1, "edit", {"start_in_days": 1}), (1.05, "leap_and_rewind", 4)),
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
     ),
@@ -311,6 +311,27 @@ CASES = {
         daily((31, "delete", "payment"), (31, "edit", {"hour": 5})),
         never_wait,
         "is not paid",
+    ),
+    "day of a chain that returns under its own names": (
+        daily((31, "prune"), (31, "edit", {"start_in_hours": 4}), traits=["has_load"]),
+        record_no_omission,
+        "is not paid",
+    ),
+    "day that follows one whose new time was withheld": (
+        daily((12, "edit", {"hour": 17}), (13, "edit", {"start_in_hours": 30})),
+        record_no_omission,
+        "is not paid",
+    ),
+    "payday after a former one that a restored pause has lost": (
+        payroll_plan(
+            "fri",
+            NEXT,
+            (24, 9, "edit", {"days": "wed"}),
+            (24, 10, "pause", 57),
+            (FRIDAY, 9, "lose_history", 27, {"close": ["2026-09-25"]}),
+        ),
+        extend_lost_history_by_a_week,
+        "did not start on its day",
     ),
     "day of a rhythm that has had a run": (
         daily((10, "edit", {"rhythm": "weekday"}), (55, "edit", {"hour": 5})),

@@ -111,6 +111,7 @@ class Bank:
         forced: those of the runs that were forced to make up for a failure.
         made_up: those of the failures whose period a forced run has paid since.
         is_plain: the schedules have no `once`, and `Terms.per` is the period of their trigger.
+        lost: the IDs of the manual runs that a restore has lost.
         next_runs: is told of each launch.
     """
 
@@ -118,7 +119,7 @@ class Bank:
         self.counts, self._now, self._report = Counter(), now, report
         self.guarded, self.required, self.tests = set(), set(), set()
         self.triggers, self.forced, self.made_up = {}, set(), set()
-        self.is_plain = False
+        self.is_plain, self.lost = False, set()
         self._launches, self._dues, self._closed = [], [], []
         self.next_runs = NextRuns(now, report, self.counts)
         self._missed = []  # the dues that nobody is owed, such as those of deleted accounts
@@ -250,12 +251,13 @@ class Bank:
         is_redeclared = terms.per is not None and any(each.per != terms.per for _, each in self._history[-2:])
         if not is_same_work or is_redeclared:
             self._work_since_s = self._now().timestamp()
+        has_new_root = next(iter(names.values())) not in self._per_by_name  # the others take their times from it
         for account, name in names.items():
             absence = self._now() - self._deleted_at.pop(account, self._now())
             if absence or name not in self._per_by_name:
                 self._returned_at[account] = self._now()
             if (old := self._last_terms.get(account)) is not None and absence <= TOMBSTONE:
-                is_new = absence and name not in self._per_by_name
+                is_new = absence and (has_new_root or name not in self._per_by_name)
                 if not is_new and absence.days < max(PERIOD_DAYS[each.timetable.unit] for each in (old, terms)):
                     self._dues += self._displaced(account, old, terms)
                 self._follow_replaced(account, old, terms, is_same_work=is_same_work)
@@ -267,7 +269,8 @@ class Bank:
         """Record the next runs that an apply printed. No other time may launch before them."""
         self.next_runs.withdraw()
         self.next_runs.announced(runs)
-        self._first_printed = min(runs, default=self._first_printed)
+        if runs:  # a `start` can be removed without a new announcement
+            self._first_printed = self._now() if self._history[-1][1].timetable.start else runs[0]
         for at in runs:
             files = (terms.timetable.between(at - timedelta(seconds=1), at) for _, terms in reversed(self._history))
             self._printed.update(next(filter(None, files), ()))
@@ -299,7 +302,7 @@ class Bank:
             return []
         resumes = period_of(new.unit, next(new.timetable.after(self._now())).date())
         earlier = takewhile(lambda each: period_of(new.unit, each.date()) < resumes, old.timetable.after(self._now()))
-        planned = (each for each in earlier if each >= self._first_printed or old.timetable.start is not None)
+        planned = (each for each in earlier if each >= self._first_printed)
         times = [each for each in planned if self._has_time_in(new.timetable, new.unit, each.date())]
         is_excused = self._may_have_ended(old) or self._may_have_ended(new)
         return _dues_of(account, old.timetable, new.unit, times, is_displaced=True, is_excused=is_excused)
@@ -480,7 +483,9 @@ class Bank:
         """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""
         manual = (each for each in self._launches if each.is_manual and each.has_succeeded and not each.is_test)
         upstream = (each for each in manual if each.account == due.paused_upstream and each.per == due.per)
-        followed = (each for each in upstream if due.account not in each.deleted_accounts)
+        followed = (
+            each for each in upstream if due.account not in each.deleted_accounts and each.run_id not in self.lost
+        )
         return not due.is_displaced and any(due.includes(each.day) for each in followed)
 
     def _is_covered(self, due, items):

@@ -68,6 +68,7 @@ class NamedPeriods:
         if run_id is None or any(await self._unfinished_runs()):
             return
         await self._restore(image, freeze=True)
+        self.oracle.lost.add(run_id)
         if self.oracle.has_launched(run_id):
             if not await self._resolve_period("payment", *named, is_done=True):
                 self.report("a payment that a restore lost cannot be recorded")
