@@ -317,6 +317,11 @@ CASES = {
         record_no_omission,
         "is not paid",
     ),
+    "day that a start removes after a deletion has ended": (
+        daily((31, "edit", {"start_in_hours": 30}), (32, "prune"), (34, "edit", {"hour": 17, "start_in_hours": 36})),
+        record_no_omission,
+        "is not paid",
+    ),
     "day that follows one whose new time was withheld": (
         daily((12, "edit", {"hour": 17}), (13, "edit", {"start_in_hours": 30})),
         record_no_omission,
