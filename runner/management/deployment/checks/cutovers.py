@@ -19,7 +19,7 @@ from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
-from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times, is_pruned, known_since_ms
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries
@@ -210,11 +210,24 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
         successor = replace(successor, former_times=None)
     past_ms = listed_past_times(root_spec, root_row, head)
     found = compare_rows(change.old_root, successor, head.now_ms, change.retiming, past_ms)
-    if found is None:
-        return Verdict()
+    return Verdict() if found is None else _judge_switch(change, successor, found, past_ms, head)
+
+
+def _judge_switch(
+    change: Change, successor: Schedule, found: Comparison, past_ms: Sequence[int], head: Head
+) -> Verdict:
+    """Warn of what an immediate change does, and refuse any other that would need to wait."""
+    spec = change.spec
+    dropped = list(_dropped_by_start(change, found))
     if change.retiming.is_immediate:
         effects = list(_warn_of_effects(change, found, min(past_ms, default=head.now_ms + 1) - 1))
+        effects += (
+            Finding(Code.IMMEDIATE_GAP, spec.qualified_name, _period_facts(found.new, each)) for each in dropped
+        )
         return _doubt_repeats(change, found, effects, head.now_ms)
+    if dropped:
+        after_ms = max(dropped[-1], found.old.last_until((successor.spec.start_ms or 0) - 1) or 0)
+        return Verdict([Finding(Code.UPSTREAM_MUST_WAIT, spec.qualified_name, {"after": format_timestamp(after_ms)})])
     are_frequent = [unit_in(each) is Unit.MINUTE for each in (found.old.recurring, found.new.recurring) if each]
     if all(are_frequent):
         return Verdict()  # nobody could apply it in the right second
@@ -227,6 +240,20 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
         facts["after"] = format_timestamp(at_ms)
     code = Code.UPSTREAM_MUST_WAIT if change.concerns_after else Code.CUTOVER_NEEDS_UPGRADE
     return Verdict([Finding(code, spec.qualified_name, facts)])
+
+
+def _dropped_by_start(change: Change, found: Comparison) -> Iterator[int]:
+    """Yield the first and last new time that a `start` takes from required work as its `after` changes.
+
+    No omission records those: a dependant has none of its own, and its new upstream does not owe them.
+    """
+    start_ms, first_ms = change.new_root[0].start_ms or 0, found.boundary.first_ms
+    is_owed = change.concerns_after and change.spec.is_required and change.source.deleted_ms is None
+    if not is_owed or first_ms is None or first_ms >= start_ms:
+        return
+    following = next_run(whole_timing(change.old_root), found.old.passed_ms)
+    if following is not None and following.at_ms < start_ms:
+        yield from (first_ms, found.new.last_until(start_ms - 1) or first_ms)
 
 
 def _warn_of_effects(change: Change, found: Comparison, after_ms: int) -> Iterator[Finding]:

@@ -319,6 +319,15 @@ def test_a_change_of_after_is_refused_while_it_would_leave_a_day_out(site):
     assert finish(site) == ([6, 30, 52], [])
 
 
+def test_a_change_of_after_is_refused_while_the_start_of_the_new_upstream_would_leave_days_out(site):
+    chain = [hourly("load", cron="0 6 * * *", start=at(70)), hourly("tick", "pay", after="load")]
+    assert f"after {at(54)}" in site.refused(file=chain, options="--force")
+    assert at(30) in site.deploy(file=chain, options="--immediately --dry-run", status=10)
+    site.advance(30, 54, work=True)
+    site.deploy(file=chain)
+    assert finish(site, 78) == ([6, 30, 54, 78], [])
+
+
 @pytest.mark.parametrize(("edited", "launched"), [(29, [6, 30, 52]), (29.5, [6, 52])], ids=["before", "wrong clock"])
 def test_a_rewind_keeps_only_a_cutover_from_before_the_wrong_clock(site, edited, launched):
     site.advance(edited)
