@@ -62,8 +62,14 @@ def time_to_apply(refusal):
 
 
 async def listed_times(cluster, namespace, name, count):
-    """Return a schedule's coming local times, as `next --explain` lists them, and why each is skipped."""
-    query = {"namespace": namespace, "name": name, "after": timestamp(cluster.now_s()), "n": str(count)}
-    status, rows = await cluster.get("/v1/next", **query, explain="true")
+    """Return a schedule's coming local times, as `next --explain` lists them, and why each is skipped.
+
+    One that precedes the first of a plain `next` already has its run or skip, and is "decided".
+    """
+    query = {"namespace": namespace, "name": name, "explain": "true"}
+    status, rows = await cluster.get("/v1/next", **query, after=timestamp(cluster.now_s()), n=str(count))
     assert status == 200, rows
-    return {datetime.fromisoformat(row["local"]): row["skipped"] for row in rows}
+    _, (first,) = await cluster.get("/v1/next", **query, n="1")
+    return {
+        datetime.fromisoformat(row["local"]): "decided" if row["at"] < first["at"] else row["skipped"] for row in rows
+    }

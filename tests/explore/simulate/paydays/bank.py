@@ -196,7 +196,7 @@ class Bank:
     def _retime(self, terms, listed):
         """Adopt the times that `next` lists, if they give each period as many paydays as the file does."""
         now, forecast = self._now(), self._forecast
-        lost = {each.date() for each, skipped in listed.items() if skipped == "restored"}
+        lost = {each.date() for each, skipped in listed.items() if skipped in {"restored", "decided"}}
         listed = [each for each in listed if each < now + 3 * MAX_MOVE_DAYS * DAY]
         nearby = dates_from(terms.date_of(now) - MAX_MOVE_DAYS * DAY, 2 * MAX_MOVE_DAYS + 1)
         own = [moved(terms, day, terms.time_on(day)) for day in nearby if terms.is_nominal(day)]
