@@ -17,9 +17,11 @@ def always_wait(patch):
     patch.setattr(cutovers, "find_cutover", after_the_next_run)
 
 
-def print_later_runs(patch):
+def print_later_runs(patch, days=1):
     describe = report.describe_next_runs
-    patch.setattr(report, "describe_next_runs", lambda row, at_ms, *rest: describe(row, at_ms + 86_400_000, *rest))
+    patch.setattr(
+        report, "describe_next_runs", lambda row, at_ms, *rest: describe(row, at_ms + days * 86_400_000, *rest)
+    )
 
 
 def name_no_period(patch):

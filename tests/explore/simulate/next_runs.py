@@ -12,6 +12,7 @@ class NextRuns:
     def __init__(self, now, report, counts):
         self._now, self._report, self._counts = now, report, counts
         self._since, self._times, self._launched = None, (), set()
+        self.requested = set()  # the times of reruns and backfills, which a wrong clock can leave in the future
 
     def announced(self, times):
         """Record the runs that an apply printed. They replace the earlier ones."""
@@ -19,6 +20,8 @@ class NextRuns:
         self._since, self._times = self._now(), tuple(times)
 
     def launched(self, at):
+        if at in self.requested and at not in self._times:
+            return
         if at in self._times:
             self._counts["printed runs that launched"] += at not in self._launched
             self._launched.add(at)

@@ -28,6 +28,7 @@ from tests.explore.simulate.cutover_faults import (
     count_omitted_times,
     doubt_every_former_time,
     never_wait,
+    print_later_runs,
     refuse_no_dropped_run,
 )
 from tests.explore.simulate.dates.plans import date_plan
@@ -256,6 +257,19 @@ CASES = {
         dated("day", {"hour": 17}, (1, "edit", {"start_in_days": 1}), (1.05, "leap_and_rewind", 4)),
         leave_no_skip_outstanding,
         "neither paid nor outstanding",
+    ),
+    "run after the rerun of a day that a wrong clock has omitted": (
+        dated(
+            "day",
+            {"hour": 21},
+            (1, "edit", {"start_in_days": 2}),
+            (1, "leap_and_rewind", 2),
+            (1.1, "roll_back"),
+            (1.1, "edit", {"hour": 23}),
+            traits=["follows_advice"],
+        ),
+        lambda patch: print_later_runs(patch, days=7),
+        "did not print",
     ),
     "week that 0.12.0 left out, and `--immediately` fills": (
         date_plan(

@@ -295,6 +295,7 @@ class DateScenario(Deployment):
             command = unmarked_command_of(row["outstanding"])
             is_still_listed = row in await self.cluster.list_runs(outstanding="true")
             if command and is_still_listed and not row["outstanding"]["may_have_run"]:
+                self.oracle.next_runs.requested.add(_span_of(row)[0])
                 await self._paste(command)
 
     async def _paste(self, command):
