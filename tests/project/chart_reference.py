@@ -10,6 +10,18 @@ _ENTRY = re.compile(r"(?m)^((?: *#.*\n)*)( {2})?(\w+):(?: (.*)|\n {4}(.*))?$")
 
 
 def rows():
+    """Return the table's rows. An undescribed value shares the row of the voters' value with its key and default."""
+    table = {}
+    for name, default, description in _values():
+        twin = table.get(f"`voter.{name.partition('.')[2]}")
+        if twin and not description and twin[1] == default:
+            twin[0] += f", {name}"
+        else:
+            table[name] = [name, default, description]
+    return [tuple(row) for row in table.values()]
+
+
+def _values():
     """Yield the name, default and description of each value, and of each section that has a comment."""
     section = ""
     for comment, indent, key, value, nested in _ENTRY.findall(VALUES.read_text()):

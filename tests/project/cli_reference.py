@@ -64,6 +64,12 @@ def _item(action):
     return f"- `{name}`{required}: {action.help}"
 
 
+def _repeats_synopsis(command, example):
+    """Return whether an example has no option, and at most one argument."""
+    words = example.removeprefix(command.prog).split()
+    return len(words) <= 1 and not any(word.startswith("-") for word in words)
+
+
 def _section(command, common):
     """Return a command's Markdown blocks, listing the `common` options by name only."""
     actions = arguments(command)
@@ -75,6 +81,7 @@ def _section(command, common):
     positionals = [_placeholder(each) for each in actions if not each.option_strings]
     synopsis = f"`{' '.join([command.prog, *positionals])}`: " if positionals else ""
     own = [each for each in command.examples if not any(each in child.examples for child in command.commands)]
+    own = [each for each in own if not _repeats_synopsis(command, each)]
     examples = ["\n".join(["```text", *own, "```"])] if own else []
     return [f"### {command.prog}", synopsis + command.description, "\n".join(items), *examples]
 

@@ -4,9 +4,12 @@ import json
 import re
 from collections import Counter
 from functools import cache
+from itertools import groupby
 from pathlib import Path
 
 import yaml
+
+from tests.project import schedule_reference
 
 CONTRACTS = Path(__file__).parents[2] / "contracts" / "openapi"
 OTHER_CONTRACTS = ("admission", "voter-invitations", "scheduler", "engine")
@@ -18,7 +21,26 @@ SCOPE_RULES = (
     "Requires a credential for all namespaces; otherwise returns 403.",
 )
 """The permissions page has these for every route."""
+BATCH_RULE = (
+    "Each item is decided as by a single request. "
+    "Send all batches of one action under one Idempotency-Key: no run or job is changed twice under it."
+)
 EVERYWHERE = ("Idempotency-Key", "min_version")
+FILE_SECTIONS = {
+    "CatchUpBody": "catch_up",
+    "CommandTarget": "schedulecommand",
+    "EndpointBody": "endpoint",
+    "NotifyBody": "notify",
+    "PerGroupBody": "poolper_group",
+    "PodTarget": "schedulepod",
+    "PoolBody": "pool",
+    "RemoteTarget": "scheduleremote",
+    "RetryBody": "retry",
+    "ScheduleBody": "schedule",
+    "TaskTarget": "schedulecall",
+    "TriggerBody": "scheduletrigger",
+    "WebhookTarget": "schedulewebhook",
+}
 SHARED_BY = 3
 """A parameter that this many routes have is described once."""
 SHARED_WORDS = 25
@@ -47,6 +69,19 @@ def item(name, facts, description):
     return f"- `{name}`{facts}" + (f": {markdown(description)}" if description else "")
 
 
+def _list(items):
+    """Join list items. Neighbours that differ only in their names share one."""
+
+    def after_name(line):
+        return line.partition("` (")[2] or line
+
+    lines = []
+    for _, alike in groupby(items, after_name):
+        *others, last = alike
+        lines.append("- " + "".join(f"`{each.split('`')[1]}`, " for each in others) + last.removeprefix("- "))
+    return "\n".join(lines)
+
+
 def _resolve(node):
     if "$ref" not in node:
         return node
@@ -73,7 +108,7 @@ def _type(schema):
 
 def _facts(schema, *further):
     facts = [_type(schema), *filter(None, further)]
-    facts += [text.format(schema[key]) for key, text in LIMITS.items() if 0 < schema.get(key, 0) < 2**53]
+    facts += [text.format(schema[key]) for key, text in LIMITS.items() if 0 < schema.get(key, 0) < 2**53 - 1]
     if schema.get("default") not in (None, [], {}):
         facts.append(f"default `{json.dumps(schema['default'])}`")
     return facts
@@ -109,24 +144,29 @@ def _shared_parameters(operations):
     return dict(sorted(shared.items()))
 
 
-def _conventions(operations):
-    (min_version,) = {_parameters(operation)["min_version"] for operation in operations}
+def _conventions(operations, because):
+    (min_version,) = {_parameters(operation)["min_version"] for _, operation in operations}
+    assert all("because" in _parameters(operation) for title, operation in operations if title.startswith("POST"))
     return [
         "### Parameters and bodies",
         f"A parameter is optional and goes in the query, unless it is marked otherwise. A *time* is an {TIME}",
         f"A request's body has {BODY_LIMIT.lower()} Every route accepts this parameter:",
         min_version,
+        "Every POST also accepts this one:",
+        because,
+        "### Batches of runs",
+        BATCH_RULE,
     ]
 
 
 def _operation(title, operation, shared):
-    roles = [role for each in operation["security"] for role in each.get("bearer", ())]
-    text = f"{operation['summary']}. {operation.get('description', '')} Roles: {', '.join(roles) or 'any'}."
+    text = " ".join(f"{operation['summary']}. {operation.get('description', '')}".split())
+    text = text.replace(BATCH_RULE, "See [batches](#batches-of-runs).")
     for rule in SCOPE_RULES:
         text = text.replace(rule, "")
     parameters = {name: line for name, line in _parameters(operation).items() if name not in EVERYWHERE}
     lines = [line for name, line in parameters.items() if line != shared.get(name)]
-    if names := [name for name, line in parameters.items() if line == shared.get(name)]:
+    if names := [name for name, line in parameters.items() if line == shared.get(name) and name != "because"]:
         lines.append(f"- [Shared](#shared-parameters): {_names(names)}")
     if body := operation.get("requestBody"):
         lines.append(f"- Body: {_body(body)}. {body.get('description', '').replace(BODY_LIMIT, '')}")
@@ -135,7 +175,7 @@ def _operation(title, operation, shared):
         for status, response in operation["responses"].items()
         if "$ref" not in response
     ]
-    return [f"### {title}", markdown(text), "\n".join(line.rstrip() for line in lines)]
+    return [f"### {title}", markdown(text), _list(line.rstrip() for line in lines)]
 
 
 def _fields(schema):
@@ -161,6 +201,24 @@ def _common_fields(fields, described):
     return (best, common(best)) if best and words(best) >= SHARED_WORDS else (None, [])
 
 
+def _plain(text):
+    return re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", text).lower()
+
+
+def _without_file_keys(name, items):
+    """Drop the descriptions that the schedule file's reference has, and return the items with a link to it."""
+    table = "ScheduleBody" if name == "ScheduleForm" else name
+    if table not in FILE_SECTIONS:
+        return list(items), ""
+    known = [_plain(row[1]) for row in schedule_reference.rows(table)]
+    lines = []
+    for line in items:
+        head, _, description = line.partition("): ")
+        text = _plain(description.partition(" Default: ")[0])
+        lines.append(f"{head})" if text and any(each.startswith(text) for each in known) else line)
+    return lines, f" See the [keys of a schedule file](schedule-file.md#{FILE_SECTIONS[table]})."
+
+
 def _schemas(schemas):
     """Describe each schema. Fields that several have in common are described under the smallest of them."""
     (again,) = _fields(schemas["Decided"]).values()
@@ -175,9 +233,9 @@ def _schemas(schemas):
         described[name] = {key: line for key, line in fields.items() if key not in common}
         if other:
             lines.append(f"- As in [{other}](#{other.lower()}): {_names(common)}")
-        lines += described[name].values()
-        text = "\n".join(lines) or f"Type: {_type(schema)}."
-        sections[name] = [f"### {name}", markdown(schema.get("description", "")), text]
+        own, reference = _without_file_keys(name, described[name].values())
+        description = re.sub(r"^Body of POST \S+\.$", "", markdown(schema.get("description", "")))
+        sections[name] = [f"### {name}", description + reference, _list(lines + own) or f"Type: {_type(schema)}."]
     introduction = "A field is required unless it is marked optional or has a default. Many results have this field:"
     return ["## Schemas", introduction, again, *(block for name in sorted(sections) for block in sections[name])]
 
@@ -202,9 +260,9 @@ def render():
         if "$ref" in response
     }
     shared = _shared_parameters(operation for _, operation in operations)
-    blocks = ["## Conventions", _introduction("management"), *_conventions(operation for _, operation in operations)]
+    blocks = ["## Conventions", _introduction("management"), *_conventions(operations, shared["because"])]
     blocks += ["### Shared parameters", "A route that accepts one of these lists only its name."]
-    blocks += ["\n".join(shared.values()), "### Headers"]
+    blocks += ["\n".join(line for name, line in shared.items() if name != "because"), "### Headers"]
     headers = {"Idempotency-Key": components["parameters"]["key"], **components["headers"]}
     blocks.append("\n".join(item(name, [], each["description"]) for name, each in headers.items()))
     blocks += ["### Error statuses", "The body of an error is a [Problem](#problem)."]

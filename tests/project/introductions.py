@@ -42,7 +42,7 @@ A credential that is limited to some namespaces sees only their conditions and t
     "reference/http-routes.md": """\
 # HTTP routes and schemas
 
-For retries, stale reads and rate limits, see [HTTP API](http-api.md). [Permissions by route](permissions.md) shows which routes return 403 to a credential that is restricted to some namespaces.""",
+For retries, stale reads and rate limits, see [HTTP API](http-api.md). [Permissions by route](permissions.md) has the roles that may call each route, and shows which return 403 to a credential that is restricted to some namespaces.""",
     "reference/permissions.md": """\
 # Permissions by route
 

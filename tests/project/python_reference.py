@@ -136,7 +136,8 @@ def _fields(bases, omitted):
 
 def _class(name, kind, bases):
     """Describe a class with what it has from `bases`. An asyncio class refers to its blocking twin."""
-    blocks = _docstring(kind)[0]
+    schema = _schema_of(kind)
+    blocks = [] if schema else _docstring(kind)[0]  # a schema has the same description
     if "Async" in name:
         twin = name.replace("Async", "")
         return [
@@ -146,7 +147,6 @@ def _class(name, kind, bases):
     if issubclass(kind, Exception):
         blocks.append("Derives from " + " and ".join(f"`{each.__name__}`" for each in kind.__bases__) + ".")
     members = {key: each for base in reversed(bases) for key, each in vars(base).items()}
-    schema = _schema_of(kind)
     fields = _fields(bases, kind.__struct_fields__ if schema else ())
     if schema:
         link = f"[{schema}](http-routes.md#{schema.lower()})"
