@@ -240,9 +240,14 @@ def _schemas(schemas):
     return ["## Schemas", introduction, again, *(block for name in sorted(sections) for block in sections[name])]
 
 
-def _introduction(name):
-    link = f"[{name}.yaml](../../contracts/openapi/{name}.yaml)"
-    return f"{markdown(contract(name)['info']['description'])} The OpenAPI 3.1 contract is {link}."
+def _contract_link(name):
+    return f"[{name}.yaml](../../contracts/openapi/{name}.yaml)"
+
+
+def _other_protocols():
+    """List the other contracts, each with the first sentence of its description."""
+    summaries = {name: markdown(contract(name)["info"]["description"]).partition(". ")[0] for name in OTHER_CONTRACTS}
+    return "\n".join(f"- {_contract_link(name)}: {summary}." for name, summary in summaries.items())
 
 
 def render():
@@ -260,7 +265,10 @@ def render():
         if "$ref" in response
     }
     shared = _shared_parameters(operation for _, operation in operations)
-    blocks = ["## Conventions", _introduction("management"), *_conventions(operations, shared["because"])]
+    introduction = (
+        f"{markdown(document['info']['description'])} The OpenAPI 3.1 contract is {_contract_link('management')}."
+    )
+    blocks = ["## Conventions", introduction, *_conventions(operations, shared["because"])]
     blocks += ["### Shared parameters", "A route that accepts one of these lists only its name."]
     blocks += ["\n".join(line for name, line in shared.items() if name != "because"), "### Headers"]
     headers = {"Idempotency-Key": components["parameters"]["key"], **components["headers"]}
@@ -269,7 +277,5 @@ def render():
     blocks += ["\n".join(item(status, [], text) for status, text in sorted(errors.items())), "## Routes"]
     blocks += [block for title, operation in operations for block in _operation(title, operation, shared)]
     blocks += _schemas(components["schemas"])
-    blocks.append("## Other protocols")
-    for name in OTHER_CONTRACTS:
-        blocks += [f"### {contract(name)['info']['title'].partition(': ')[2].capitalize()}", _introduction(name)]
+    blocks += ["## Other protocols", "Each has its own OpenAPI contract:", _other_protocols()]
     return "\n\n".join(filter(None, blocks))

@@ -36,6 +36,14 @@ GROUPS = {
     "Results": RESULTS,
     "Exceptions": EXCEPTIONS,
 }
+SAME_OPTIONS = {
+    "submit_many": "submit",
+    "submit_webhook": "submit",
+    "cancel_many": "rerun_many",
+    "resolve_many": "rerun_many",
+    "jobs": "runs",
+}
+"""The client's methods whose `**options` are spelled out under another method."""
 
 
 @cache
@@ -71,17 +79,25 @@ def _signature(name, function):
     parts += map(show, arguments.kwonlyargs, arguments.kw_defaults, strict=False)
     parts += [f"**{show(arguments.kwarg)}"] if arguments.kwarg else []
     result = "" if node.name == "__init__" else " -> " + ast.unparse(node.returns).strip("'")
+    note = ""
     if (declared := getattr(function, "__signature__", None)) is not None:  # a client's method, annotated with strings
         result = f" -> {declared.return_annotation}"
         if arguments.kwarg and arguments.kwarg.arg == "options":
             listed = {each.arg for each in (*positional, *arguments.kwonlyargs)}
             options = [each for each in declared.parameters.values() if each.name not in listed]
-            parts[-1:] = [] if "*" in parts else ["*"]
-            parts += [f"{each.name}: {each.annotation} = {each.default}" for each in options]
+            if other := SAME_OPTIONS.get(name):
+                theirs = getattr(fencepost.Client, other).__signature__.parameters
+                assert options == [theirs.get(each.name) for each in options], f"{name} differs from {other}"
+                parts[-1] = "**options"
+                names = ", ".join(f"`{each.name}`" for each in options)
+                note = f"\n\nThe `options` are those of [`{other}`](#client{other}): {names}."
+            else:
+                parts[-1:] = [] if "*" in parts else ["*"]
+                parts += [f"{each.name}: {each.annotation} = {each.default}" for each in options]
     line = f"{name}({', '.join(parts)}){result}"
     if len(line) > WIDTH:
         line = "\n".join([f"{name}(", *(f"    {each}," for each in parts), f"){result}"])
-    return "```python\n" + line.replace("'", '"') + "\n```"
+    return "```python\n" + line.replace("'", '"') + "\n```" + note
 
 
 def _docstring(value):
