@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, timing_of
-from fencepost.runner.calendar.cutover import Boundary, Side, find_cutover, period_start_ms
+from fencepost.runner.calendar.cutover import Boundary, Side, find_cutover, is_long_interval, period_start_ms
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Span, Unit, length_ms, period_of, unbounded, unit_of
 from fencepost.runner.calendar.shifting import moved_by, moved_ms
@@ -206,6 +206,10 @@ def _read_former(source: Schedule, now_ms: int, retiming: Retiming) -> _Former:
             displaced = affected[0]
     # The oldest times that are known stand in for any before them.
     oldest = replace(times[0], after_ms=min(times[0].after_ms, coverage_of(source).created_ms))
+    if len(times) == 1 and oldest != times[0] and is_long_interval(known := _piece(base, times[0])):
+        # That keeps the counts of periods, but not a gap. It can only be measured from an occurrence that is known.
+        first_ms = next(Side([known], 0).times_after(0), 0)
+        decided_ms = decided_ms if retiming.is_immediate else max(decided_ms, first_ms)
     side = _side([_piece(base, each) for each in (oldest, *times[1:])], now_ms, decided_ms)
     return _Former(times, side, decided_ms, min(expires_ms, _next_passing_ms(side)), displaced)
 

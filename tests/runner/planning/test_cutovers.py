@@ -244,6 +244,13 @@ def test_an_interval_of_several_days_keeps_its_gaps():
         assert all(7 * DAY_MS <= later - each <= 21 * DAY_MS for (each, _), (later, _) in pairwise(runs)), seed
 
 
+def test_an_interval_whose_former_times_are_not_stored_has_its_next_run_before_another_takes_over():
+    schedule = Edited(times(Every(7 * 86_400, ms("03-01 06:00"))))
+    schedule.row = replace(schedule.row, retimed_ms=ms("04-10 11:00"))
+    assert schedule.edit(ms("04-10 12:00"), times(Every(7 * 86_400, ms("03-03 06:00"))))
+    assert schedule.next_runs(2) == ["04-12 06:00", "04-21 06:00"]
+
+
 @pytest.mark.parametrize("offset_h", [1, -1])
 @pytest.mark.parametrize("former_zone", ["UTC", "Europe/Berlin"])
 def test_an_update_of_tzdata_during_a_pending_cutover_keeps_each_date(monkeypatch, former_zone, offset_h):
