@@ -12,7 +12,7 @@ class NextRuns:
     def __init__(self, now, report, counts):
         self._now, self._report, self._counts = now, report, counts
         self._since, self._times, self._launched = None, (), set()
-        self.requested = set()  # the times of reruns and backfills, which a wrong clock can leave in the future
+        self.requested = set()  # the times of the runs that a person has asked for, which can be in the future
 
     def announced(self, times):
         """Record the runs that an apply printed. They replace the earlier ones."""

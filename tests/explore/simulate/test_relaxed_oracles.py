@@ -299,6 +299,11 @@ CASES = {
         doubt_every_former_time,
         "did not start on its day",
     ),
+    "former payday of a week after lost history": (
+        payroll_plan("fri", NEXT, (FRIDAY, 9, "lose_history", 12, None), (MONDAY, 9, "edit", {"days": "wed"})),
+        always_wait,
+        "a former payday stays",
+    ),
     "first day of a schedule": (
         dated("day", {"hour": 17}, (0.05, "edit", {"hour": 9})),
         refuse_no_dropped_run,

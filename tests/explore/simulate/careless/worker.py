@@ -80,7 +80,10 @@ class Worker:
         launch = Launch(account, run_id, day, is_test, self._cluster.now_s(), self._bank.triggers.get(run_id))
         if is_test:
             self._note("  as a test")
-        self._bank.next_runs.launched(datetime.fromisoformat(claim.scheduled_for))
+        at = datetime.fromisoformat(claim.scheduled_for)
+        if launch.is_manual:  # the run of a named period has the time of its occurrence
+            self._bank.next_runs.requested.add(at)
+        self._bank.next_runs.launched(at)
         self._bank.launched(claim.schedule, launch)
         return launch
 

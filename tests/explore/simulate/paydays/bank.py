@@ -210,7 +210,7 @@ class Bank:
             each.day for each in (*own, *planned, *forecast.coming.values()) if min(each.nominal, each.due) <= now
         ]
         current = period_of(
-            terms.per, max([*passed, *self._debts, *self._excused, *self._reopened, self._superseded_until])
+            terms.per, max([*passed, *self._debts, *self._excused, *self._reopened, self._doubted_until()])
         )
         early = [each for each in forecast.times if each > now and each.date() in self._debts]
         forecast.retime(terms, now, list(map(self._with_zone, listed)))
