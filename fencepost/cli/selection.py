@@ -76,7 +76,7 @@ def add_bulk_options(command: Parser, action: BulkAction) -> None:
     states = STATES[action]
     if action == "rerun":
         states += STATES["retry_now"]
-        description += "; Pending, also with RUN, only ends the wait of a run that is to be retried"
+        description += "; Pending, also with RUN, starts a waiting retry now and adds no attempt"
     command.add_argument("--state", action="append", type=str.capitalize, choices=states, help=description)
     command.add_argument("--dry-run", action="store_true", help="list the matches without changing them")
     description = "with --key, resume an interrupted command without adding later matches"

@@ -44,9 +44,7 @@ def register(commands: Commands) -> None:
     apply.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them; exit with 10 if there are any"
     )
-    description = (
-        "name of the set that owns these definitions (default: each belongs to its file's base name or module)"
-    )
+    description = "group name under which --prune tracks these definitions (default: their file's base name or module)"
     apply.add_argument("--set", type=name_argument, metavar="NAME", help=description)
     description = (
         "also delete what this set, file or module applied before and now omits, in the namespaces that it uses"
@@ -54,7 +52,7 @@ def register(commands: Commands) -> None:
     apply.add_argument("--prune", action="store_true", help=description)
     description = "also prune this namespace, to delete its last schedule; repeatable"
     apply.add_argument("--namespace", type=name_argument, action="append", default=[], metavar="NS", help=description)
-    description = "also refuse an apply that infers a rename, or only might repeat or drop work"
+    description = "also refuse if the apply looks like a rename, or might repeat or drop work"
     apply.add_argument("--strict", action="store_true", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
     description = "apply although it would repeat work that is not idempotent, or lose required work without a record"

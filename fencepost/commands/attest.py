@@ -73,10 +73,10 @@ def register(commands: Commands) -> None:
         "--worker",
         type=text_argument,
         metavar="W",
-        help="attest all commands and tasks of one lost incarnation of this worker",
+        help="attest all commands and tasks of one lost process (incarnation) of this worker",
     )
     attest.add_argument(
-        "--incarnation", type=text_argument, metavar="I", help="the lost incarnation, from `unknown --json`"
+        "--incarnation", type=text_argument, metavar="I", help="that process's ID, from `unknown --json`"
     )
     attest.add_argument(
         "--row",

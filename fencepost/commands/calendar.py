@@ -15,7 +15,7 @@ def register(commands: Commands) -> None:
     write.add_argument(
         "country",
         metavar="COUNTRY",
-        help="ISO 3166 code, such as DE, or market code, such as XECB; public holidays are not a bank's",
+        help="ISO 3166 code, such as DE, or market code, such as XECB; a bank's holidays may differ",
     )
     write.add_argument("--part", metavar="CODE", help="subdivision, such as BY (default: national holidays only)")
     write.add_argument("--years", required=True, metavar="Y..Y", help="range of years, such as 2026..2028")

@@ -17,7 +17,7 @@ def register(commands: Commands) -> None:
     cancel.add_argument("run", nargs="?", metavar="RUN", type=text_argument, help=RUN_HELP)
     description = "cancel only Scheduled jobs and Pending runs, and stop no running job"
     cancel.add_argument("--pending", action="store_true", help=description)
-    description = "with filters, cancel only backfills and reruns, and leave live and triggered runs"
+    description = "with filters, cancel only backfills and reruns, not regular or manual runs"
     cancel.add_argument("--backfilled", action="store_true", help=description)
     selection.add_bulk_options(cancel, "cancel")
 

@@ -10,5 +10,5 @@ def register(commands: Commands) -> None:
         "Stop launching work in all namespaces. Running jobs continue, report their results and can be cancelled."
     )
     add_mutation(commands, "freeze", FREEZE, description)
-    description = "Resume launching work. The catch-up policy applies to occurrences that fell due during the freeze."
+    description = "Resume launching work. Each schedule's catch_up setting decides which missed times still run."
     add_mutation(commands, "unfreeze", UNFREEZE, description)

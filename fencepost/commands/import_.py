@@ -56,7 +56,7 @@ def register(commands: Commands) -> None:
         help="convert a single file without a byte order mark from this encoding, such as cp1252 (default: UTF-8)",
     )
     command.add_argument(
-        "--shadow", action="store_true", help="set shadow = true: record occurrences without launching them"
+        "--shadow", action="store_true", help="for a trial: record when each job is due, but run nothing"
     )
     command.add_argument(
         "--into", type=Path, metavar="DIR", help="write files of up to 1,000 schedules into a new directory"

@@ -54,7 +54,7 @@ def register(commands: Commands) -> None:
         metavar="NODE=ADDR",
         help=(
             f"IP address or host name at which a voter is reached (default: {LOOPBACK}); enables TLS; repeatable. "
-            "node1 is this host. The management listener stays on loopback"
+            "node1 is this host. The port for the CLI stays on loopback"
         ),
     )
     command.add_argument(

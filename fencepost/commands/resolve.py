@@ -34,8 +34,8 @@ _REASON_HINT: Final = "say how you know, such as --because 'paid by hand, ticket
 
 def register(commands: Commands) -> None:
     description = (
-        "Record that unsuccessful work was done, or is not needed. Its alert ends; nothing is launched, and no state "
-        "changes. Requires --because."
+        "Record that unsuccessful work was done, or is not needed. Its alert ends; nothing is launched, and no run "
+        "changes state. Requires --because."
     )
     resolve = add_change(commands, "resolve", description, _resolve)
     description = f"{RUN_HELP}; with --period, or --from and --to, the schedule's NS/NAME"

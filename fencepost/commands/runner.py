@@ -19,7 +19,7 @@ def register(commands: Commands) -> None:
     runner = add_command(commands, "runner", description)
     runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
     runner.add_argument(
-        "--trust-clock", action="store_true", help="treat any clock jump before startup as downtime, as `dev` does"
+        "--trust-clock", action="store_true", help="resume without `clock accept` even after over a week's downtime"
     )
     runner.set_defaults(main=_serve)
 

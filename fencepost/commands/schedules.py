@@ -22,11 +22,9 @@ from fencepost.models.schedules import (
 
 def register(commands: Commands) -> None:
     add_read(commands, "schedules", "List schedules with their next run, last result and health.", _list_schedules)
-    catch_up = Option(
-        "--catch-up", "catch_up", "switch", "apply the catch-up policy to occurrences missed while paused"
-    )
+    catch_up = Option("--catch-up", "catch_up", "switch", "also run the missed times that its catch_up setting allows")
     add_mutation(commands, "enable", ENABLE_SCHEDULE, "Resume a paused schedule.", catch_up)
-    description = "resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)"
+    description = "resume after a duration such as 2h, or at an ISO 8601 time (default: UTC); skips missed times"
     until = Option("--until", "until", "future_time", description, "TIME")
     hold = Option(
         "--hold", "hold", "switch", "also suspend queued runs, retries and backfills until the schedule is enabled"

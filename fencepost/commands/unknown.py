@@ -21,7 +21,7 @@ def register(commands: Commands) -> None:
         _list_unknown,
     )
     unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
-    unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this worker incarnation")
+    unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this process of a worker")
     unknown.add_argument("--host", metavar="H", type=text_argument, help="show only work that ran on this host or node")
 
 

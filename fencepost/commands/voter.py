@@ -55,9 +55,7 @@ def register(commands: Commands) -> None:
     command.add_argument("--generation", type=between(1, MAX_GENERATION), metavar="N", help=restored)
     command.set_defaults(main=prepare_voter)
     disk = Option("--disk", "disk_id", "text", "disk ID printed by `voter prepare` (default: the connected disk)", "ID")
-    add_mutation(
-        actions, "replace", REPLACE_VOTER, "Admit a voter's new disk. The lost disk is rejected permanently.", disk
-    )
+    add_mutation(actions, "replace", REPLACE_VOTER, "Accept a voter's new disk. Its old disk can never rejoin.", disk)
     description = "Serve the console and the applications' API on this voter's host, like `init --remote-access`."
     remote = add_command(actions, "enable-remote-access", description)
     remote.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")

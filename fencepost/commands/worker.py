@@ -24,13 +24,13 @@ lazy from fencepost.provisioning.allow_users import allow_users
 def register(commands: Commands) -> None:
     process = add_command(commands, "worker", "Run a worker, or invite a new one.")
     process.add_argument(
-        "--config", type=Path, metavar="FILE", help="worker configuration (default: $FENCEPOST_WORKER_SECRET)"
+        "--config", type=Path, metavar="FILE", help="worker.toml (default: the settings in $FENCEPOST_WORKER_SECRET)"
     )
     process.add_argument(
         "--hand-over",
         action="store_true",
         help=(
-            "on shutdown, leave commands running for the next worker process to adopt; the service manager must stop "
+            "on shutdown, leave commands running for the next worker to take over; the service manager must stop "
             "only the main process"
         ),
     )
@@ -39,8 +39,8 @@ def register(commands: Commands) -> None:
         "--own-cgroup",
         action="store_true",
         help=(
-            "declare that the worker has a delegated cgroup to itself; an empty child cgroup then shows that its "
-            "commands have stopped, and proves it if they cannot gain privileges"
+            "set this if the worker has a systemd unit of its own with Delegate=yes; after a crash, it can then "
+            "report that its commands have stopped, which counts as proof if they could not gain privileges"
         ),
     )
     process.set_defaults(main=_serve)
