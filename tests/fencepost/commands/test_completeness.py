@@ -56,7 +56,7 @@ async def test_work_that_is_listed_is_not_counted_again():
     assert json.loads((await site.cli("status --json")).out)["unfinished"]["count"] == 5
     async with console((site.voter, site.follower)) as browser:
         await browser.sign_in()
-        assert "5 other required runs are unfinished" in await browser.get()
+        assert "5 other required runs are unfinished" in await browser.get("runs?outstanding=true")
 
 
 async def test_a_credential_counts_only_its_own_namespaces():
