@@ -83,7 +83,7 @@ def schedule_zone(shell: Shell, name: str) -> str:
     except Failure as error:
         if error.code != SCHEDULE_DELETED:
             raise
-        history = shell.client.read(api.runs(schedule=name, limit=1)).value
+        history = shell.client.read_to_limit(api.runs(schedule=name, limit=1), "before").value
         return history[0].timezone if history else "UTC"
     return schedule_zone(shell, f"{schedule.namespace}/{schedule.after}") if schedule.after else schedule.timezone
 

@@ -378,7 +378,9 @@ def _latest_started_run(shell: Shell, name: str) -> str:
         return latest.run_id
     if is_of_job(latest):
         raise Failure(f"the job has not started; see `fencepost show {latest.run_id}`")
-    for run in shell.read(api.runs(schedule=schedule_of(latest), limit=SEARCHED_RUNS)):
+    recent = shell.client.read_to_limit(api.runs(schedule=schedule_of(latest), limit=SEARCHED_RUNS), "before")
+    shell.warn_if_stale(recent)
+    for run in recent.value:
         if run.run_id is not None and permitted_attempts(run):
             return run.run_id
     raise Failure(f"none of its recent runs started; see `fencepost why {schedule_of(latest)}`")

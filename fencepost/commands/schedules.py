@@ -47,7 +47,7 @@ def _surviving_work(arguments: Namespace, result: ScheduleDeleted, shell: Shell)
     yield from describe_unfinished_runs(name, result)
     # The deletion is done, whatever happens to this read.
     with suppress(Failure, KeyboardInterrupt):
-        if shell.client.read(api.runs(schedule=name, outstanding=True, limit=1)).value:
+        if shell.client.read_to_limit(api.runs(schedule=name, outstanding=True, limit=1), "before").value:
             yield (
                 "its outstanding work remains, and cannot run now; to run that work, apply the schedule again, in place"
                 " of any that has replaced it; otherwise resolve it;"

@@ -35,7 +35,8 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
         result = replace(result, json=result.json | {"conditions": to_builtins([each.form() for each in conditions])})
         if (call := api.owner_advice(status)) is not None:
             with suppress(Failure):  # the follower's own items say what it cannot know
-                items = [row["outstanding"] for row in shell.client.read(call).json if "outstanding" in row]
+                rows = shell.client.read_to_limit(call, "before").json
+                items = [row["outstanding"] for row in rows if "outstanding" in row]
                 result = replace(result, json=result.json | {"outstanding": items})
         if status.outstanding and status.workers is not None:  # otherwise the owner has just failed to answer
             with suppress(Failure):

@@ -82,7 +82,8 @@ def _fetch_finished(client: Client) -> list[AnyRun]:
     finished: list[AnyRun] = [run for run in page.value if run.state in _FINISHED]
     if page.next_page is None or len(finished) >= _ROWS // 2:
         return finished
-    return [run for state in _FINISHED for run in client.read(api.runs(state=state, limit=_ROWS // 2)).value]
+    calls = (api.runs(state=state, limit=_ROWS // 2) for state in _FINISHED)
+    return [run for call in calls for run in client.read_to_limit(call, "before").value]
 
 
 def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int) -> Page:

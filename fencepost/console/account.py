@@ -5,11 +5,12 @@ shows "none" when it means "unavailable".
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from fencepost.client.aio import AsyncClient
+from fencepost.client.paging import remaining_call
 from fencepost.client.results import Result
 from fencepost.console.dialogs.form_keys import FormKey
 from fencepost.errors import Failure, Forbidden, Unauthenticated
@@ -48,6 +49,21 @@ class Fetched[T_co]:
     def rows[T](self: Fetched[Sequence[T]]) -> Sequence[T]:
         """The items of a list response. Also empty without a response, so check `value` before reporting "none"."""
         return self.value or ()
+
+
+async def fetch_to_limit[T](
+    fetch: Callable[[Read[list[T]]], Awaitable[Fetched[list[T]]]],
+    call: Read[list[T]],
+    cursor: Literal["before", "after"] = "before",
+) -> Fetched[list[T]]:
+    """Follow a list's pages until the call's `limit` is filled or the list ends. If any page fails, so does the list."""
+    found = await fetch(call)
+    while found.next_page and (rest := remaining_call(call, cursor, len(found.rows), found.next_page)):
+        more = await fetch(rest)
+        if more.value is None:
+            return more
+        found = replace(more, value=[*found.rows, *more.rows], at_ms=found.at_ms, stale=found.stale or more.stale)
+    return found
 
 
 @dataclass(slots=True)

@@ -58,7 +58,7 @@ async def resolve_schedule(ctx: PageContext) -> tuple[Mapping[str, str], Sequenc
     params, text = ctx.params, ctx.params.get("schedule", "").strip()
     if not text or all(text.partition("/")):
         return params, None
-    fetched = await ctx.read(api.schedules(match=text, limit=MAX_CANDIDATES), fresh_s=SLOW_REFRESH_S)
+    fetched = await ctx.search(api.schedules(match=text, limit=MAX_CANDIDATES), "after", fresh_s=SLOW_REFRESH_S)
     names = [f"{row.namespace}/{row.name}" for row in fetched.rows]
     if len(names) == 1:
         return {**params, "schedule": names[0]}, None

@@ -10,6 +10,7 @@ from fencepost.client.lost_hosts import attested_rows, format_row, preview_host
 from fencepost.client.queued_runs import distinct_queues, preview_pools
 from fencepost.client.stop_checks import GROUNDS, GROUNDS_BY_KIND, HOST_GROUNDS, NODE_GROUNDS, WORKER_POD_GROUNDS
 from fencepost.conditions import health
+from fencepost.console.account import fetch_to_limit
 from fencepost.console.context import PageContext
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery.attestations import AttestBody, Attested, AttestedBody, AttestHostBody, HostAttested
@@ -35,7 +36,9 @@ async def load_host(ctx: PageContext) -> Mapping[str, object]:
     """
     host, incarnation = ctx.params["host"], ctx.param("incarnation")
     call = api.unknown(host=host, incarnation=incarnation, limit=MAX_ATTESTED)
-    listed, status, workers = await asyncio.gather(ctx.fetch(call), ctx.fetch(api.status()), ctx.fetch(api.workers()))
+    listed, status, workers = await asyncio.gather(
+        fetch_to_limit(ctx.fetch, call, "after"), ctx.fetch(api.status()), ctx.fetch(api.workers())
+    )
     preview = preview_host(host, listed.rows, status.value and health.with_workers(status.value, workers.value))
     pod = preview.covered[0].worker_pod if incarnation and preview.covered else None
     fields = {"host": host, "rows": ",".join(map(format_row, attested_rows(preview.covered)))}

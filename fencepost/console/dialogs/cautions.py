@@ -7,7 +7,7 @@ from typing import Final, TypeAlias
 
 from fencepost.client import api, review
 from fencepost.client.records import is_manual
-from fencepost.console.account import Fetched
+from fencepost.console.account import Fetched, fetch_to_limit
 from fencepost.console.context import PageContext
 from fencepost.models.calls import Read
 from fencepost.models.rerun.verdicts import ReasonForm
@@ -47,7 +47,7 @@ async def load_second_run(ctx: PageContext, schedule: ScheduleForm | None) -> Ma
     if schedule.on_unknown is None:
         return {"neighbors": None}  # a webhook, which is sent at least once
     recent, coming = await asyncio.gather(
-        ctx.fetch(api.runs(schedule=f"{schedule.namespace}/{schedule.name}", limit=MAX_SEARCHED)),
+        fetch_to_limit(ctx.fetch, api.runs(schedule=f"{schedule.namespace}/{schedule.name}", limit=MAX_SEARCHED)),
         ctx.fetch(api.next_occurrences(namespace=schedule.namespace, name=schedule.name, count=1)),
     )
     runs = [each for each in recent.rows if isinstance(each, RunForm) and _may_do_work(each)]

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.client import api
+from fencepost.console.account import fetch_to_limit
 from fencepost.console.chains import Fetch
 from fencepost.console.context import PageContext
 from fencepost.console.dialogs.cautions import load_second_run
@@ -57,7 +58,7 @@ async def load_dialog(ctx: PageContext) -> Mapping[str, object]:
     name, period = ctx.params["schedule"], ctx.param("period")
     unsettled = api.runs(schedule=name, limit=MAX_UNSETTLED).with_query(outstanding=True)
     since, found, listed = await asyncio.gather(
-        ctx.frozen_since(), ctx.fetch(api.schedules(schedule=name)), ctx.fetch(unsettled)
+        ctx.frozen_since(), ctx.fetch(api.schedules(schedule=name)), fetch_to_limit(ctx.fetch, unsettled)
     )
     row = next(iter(found.rows), None)
     has_once = bool(row and row.once)
@@ -121,7 +122,7 @@ async def unsettled_runs(ctx: PageContext, schedule: str) -> list[RunForm]:
     """Fetch a schedule's newest run that waits for a retry, its newest Unknown one, and its latest if that failed."""
     pending, unknown, recent = await asyncio.gather(
         *(
-            ctx.fetch(api.runs(schedule=schedule, state=each, limit=MAX_SEARCHED))
+            fetch_to_limit(ctx.fetch, api.runs(schedule=schedule, state=each, limit=MAX_SEARCHED))
             for each in ("Pending", "Unknown", None)
         )
     )

@@ -59,7 +59,9 @@ async def now(ctx: PageContext) -> PageData:
 async def _load_problems(ctx: PageContext) -> PageData:
     """Fetch the page data for the problems and their chart, undecided work, workers and the last backup."""
     status = await ctx.full_status()
-    unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
+    unknown = await ctx.search(
+        api.unknown(limit=ROWS), "after", fresh_s=SLOW_REFRESH_S, version=status and status.unresolved
+    )
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
     found = find_conditions(status) if status else []
@@ -82,7 +84,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
 
 async def _load_decisions(ctx: PageContext, conditions: Sequence[Condition]) -> Fetched[list[DecisionForm]]:
     """Fetch the first of the owner's list. A person's change, or one of the conditions, refreshes it at once."""
-    changes = await ctx.read(api.events(changes=True, limit=20))
+    changes = await ctx.search(api.events(changes=True, limit=20))
     # Programs can trigger runs all the time, and a manual run settles none of this work.
     revision = next((each.revision for each in changes.rows if each.op != "trigger"), None)
     version = revision, [(each.key, each.finding.part, each.finding.count) for each in conditions]
@@ -106,7 +108,7 @@ async def _waiting_schedules(ctx: PageContext, pools: Collection[str]) -> list[s
     """Name some of the schedules and jobs whose runs wait in these pools."""
     if not pools:
         return []
-    pending = await ctx.read(api.runs(state="Pending", limit=ROWS), fresh_s=SLOW_REFRESH_S)
+    pending = await ctx.search(api.runs(state="Pending", limit=ROWS), fresh_s=SLOW_REFRESH_S)
     return list(
         dict.fromkeys(schedule_of(run) for run in pending.rows if isinstance(run, RunForm) and run.pool in pools)
     )
@@ -150,7 +152,7 @@ async def _find_recovered(ctx: PageContext, causes: Sequence[Cause]) -> set[str 
 
     async def has_recovered(cause: Cause) -> bool:
         call = api.runs(schedule=cause.schedules[0], state="Succeeded", limit=1)
-        newest = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
+        newest = await ctx.search(call, fresh_s=HISTORY_REFRESH_S)
         return any(is_followed_by(cause, run) for run in newest.rows)
 
     runs = [cause for cause in causes if cause.run_id and len(cause.schedules) == 1]
@@ -179,9 +181,9 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
 async def _load_latest_success(ctx: PageContext, since: str) -> RunOrRange | None:
     """Runs are listed by scheduled time, so those that `shift` moved earlier precede later successes."""
     call = api.runs(state="Succeeded", since=since, limit=NEWEST_ROWS)
-    rows = (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows
+    rows = (await ctx.search(call, fresh_s=SLOW_REFRESH_S)).rows
     if rows and datetime.fromisoformat(first_due(rows[-1])) > ctx.now:
-        rows = [*rows, *(await ctx.read(call.with_query(limit=MAX_ROWS), fresh_s=HISTORY_REFRESH_S)).rows]
+        rows = [*rows, *(await ctx.search(call.with_query(limit=MAX_ROWS), fresh_s=HISTORY_REFRESH_S)).rows]
     return max(rows, key=_ended_at, default=None)
 
 
@@ -194,7 +196,7 @@ async def _load_activity(ctx: PageContext) -> PageData:
     """Load the running jobs, the next hour's occurrences, the latest changes and the paused schedules."""
     until = _timestamp(ctx.now.replace(second=0, microsecond=0) + timedelta(hours=1))
     active, upcoming, events, paused = await asyncio.gather(
-        ctx.read(api.runs(state="Active", limit=ROWS), fresh_s=SLOW_REFRESH_S),
+        ctx.search(api.runs(state="Active", limit=ROWS), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.upcoming(until=until, limit=50), fresh_s=SLOW_REFRESH_S),
         ctx.search(api.events(changes=True, limit=50), fresh_s=SLOW_REFRESH_S),
         ctx.search(api.schedules(only="disabled", limit=MAX_PAUSED + 1), "after", fresh_s=SLOW_REFRESH_S),

@@ -44,7 +44,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
     if details is None:
         return {"fetched": fetched, "run": None}
     call = api.runs(schedule=schedule_of(details), state="Succeeded", limit=DURATION_SAMPLES)
-    successes = await ctx.read(call, fresh_s=DURATION_REFRESH_S)
+    successes = await ctx.search(call, fresh_s=DURATION_REFRESH_S)
     name = split_job_name(schedule_of(details))
     job = (await ctx.read(api.job(**name), fresh_s=SLOW_REFRESH_S)).value if name else None
     launched = permitted_attempts(details)

@@ -32,7 +32,7 @@ async def schedules(ctx: PageContext) -> Mapping[str, object]:
         ctx.read(call, fresh_s=SLOW_REFRESH_S),
         ctx.read(api.schedule_counts(match=match or None), fresh_s=SLOW_REFRESH_S),
         _load_unhealthy(ctx, is_first_page=not (only or after or match)),
-        ctx.read(api.runs(state="Active", limit=200), fresh_s=SLOW_REFRESH_S),
+        ctx.search(api.runs(state="Active", limit=200), fresh_s=SLOW_REFRESH_S),
     )
     counted = counts.value
     return {
@@ -60,4 +60,4 @@ async def schedules(ctx: PageContext) -> Mapping[str, object]:
 async def _load_unhealthy(ctx: PageContext, *, is_first_page: bool) -> Sequence[ScheduleForm]:
     """Fetch up to MAX_UNHEALTHY unhealthy schedules for the first page; later pages get none."""
     call = api.schedules(only="troubled", recent=fence.RECENT_COUNT, limit=MAX_UNHEALTHY)
-    return (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows if is_first_page else ()
+    return (await ctx.search(call, "after", fresh_s=SLOW_REFRESH_S)).rows if is_first_page else ()

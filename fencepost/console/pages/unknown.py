@@ -83,7 +83,7 @@ async def _has_questions(ctx: PageContext, status: StatusForm | None) -> bool:
     """Return whether a run stopped without a result in the last day, and is neither resolved nor rerun."""
     since = f"{ctx.now - timedelta(days=1):%Y-%m-%dT%H:%M:00Z}"
     call = api.runs(state="Quiesced", limit=ROWS).with_query(ended_since=since)
-    stopped = await ctx.read(call, fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
+    stopped = await ctx.search(call, fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     return any(not each.resolution for each in stopped.rows)
 
 

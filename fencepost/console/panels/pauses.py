@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.client import api
+from fencepost.console.account import fetch_to_limit
 from fencepost.console.chains import Fetch
 from fencepost.console.dialogs import backfilling
 from fencepost.console.panels.run_rows import RunRow
@@ -65,7 +66,7 @@ def with_pauses(
 
 async def fetch_missed(schedule: str, fetch: Fetch) -> Missed | None:
     """Fetch what the schedule's latest pause has missed; None if the audit log does not show that pause."""
-    events = (await fetch(api.events(schedule=schedule, limit=MAX_EVENTS))).rows
+    events = (await fetch_to_limit(fetch, api.events(schedule=schedule, limit=MAX_EVENTS))).rows
     pause = next(iter(find_pauses(events)), None)
     if pause is None or pause.last != events[0].at:
         return None
