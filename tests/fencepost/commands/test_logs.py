@@ -377,14 +377,15 @@ def test_a_schedule_name_resolves_to_its_latest_started_run(tmp_path: Path, caps
     started = {"run_id": "r1", "attempts": [{"permit": 7}]}
     with ScriptedVoter(
         responds(ShowForm, {**waits, "namespace": "ops", "schedule": "backup"}),
-        responds(list[RunOrRange], [skipped, waits, started]),
+        responds(list[RunOrRange], [skipped, waits], fencepost_next="1/0/r3"),
+        responds(list[RunOrRange], [started]),
         piece(b"hello\n"),
         piece(b"", 6),
         piece(b""),
     ) as voter:
         assert main(["logs", "ops/backup", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().out == "hello\n"
-    assert "/v1/runs/r1/output" in voter.requests[2].line
+    assert "/v1/runs/r1/output" in voter.requests[3].line
 
 
 @pytest.mark.parametrize(

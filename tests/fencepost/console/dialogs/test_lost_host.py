@@ -7,6 +7,7 @@ import pytest
 
 from fencepost.console.dialogs.attestation import HOST_STATEMENT, STATEMENT
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.management.api import full_pages
 from fencepost.worker.protocol import Quiet
 from tests.fencepost.console.dialogs.test_bulk_actions import hidden_fields
 from tests.support.browser import accessibility_violations, browser, page
@@ -28,7 +29,10 @@ async def attest(site, form):
         return await reply.text()
 
 
-async def test_one_dialog_previews_and_attests_the_hosts_runs():
+@pytest.mark.parametrize("page_bytes", [full_pages.MAX_PAGE_BYTES, 1], ids=["one_page", "short_pages"])
+async def test_one_dialog_previews_and_attests_the_hosts_runs(monkeypatch, page_bytes):
+    monkeypatch.setattr(full_pages, "ROWS_PER_STEP", 1)
+    monkeypatch.setattr(full_pages, "MAX_PAGE_BYTES", page_bytes)
     driver, runs = lost_host()
     voters = served(driver)
     async with console(voters) as site:
