@@ -111,7 +111,10 @@ class HealthWatch:
             yield None
         for alerts in recorded.conditions.values():
             for alert in alerts.values():
-                for member in (each for each in alert.members if self._is_decided(kind_of(each.problem))):
+                for member in alert.members:
+                    if not self._is_decided(kind_of(member.problem)):
+                        yield None
+                        continue
                     is_over = member.problem not in self._problems or self._problems[member.problem].is_over
                     continuing = formerly_late.get(member.problem, ())
                     is_absent = is_over and not any(each.continues(member) for each in continuing)

@@ -61,6 +61,11 @@ def convert[T, U](items: Iterable[T], function: Callable[[T], U]) -> Sliced[list
     return results
 
 
+def visit[T](items: Iterable[T], action: Callable[[T], None]) -> Sliced[None]:
+    """Like `convert`, for a function without a result."""
+    yield from convert(items, action)
+
+
 def merge(sorted_parts: Iterable[Iterable[tuple[str, str, str]]]) -> Sliced[dict[FullName, str]]:
     """Merge sorted lists of namespace, name and ID. Sorting them all at once would be one long step."""
     merged: dict[FullName, str] = {}

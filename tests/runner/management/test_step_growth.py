@@ -17,6 +17,7 @@ from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.alerts.condition_monitor import ConditionMonitor
 from tests.support import backlogs
 from tests.support.large_site import undoing_changes
+from tests.support.required import BANK
 from tests.support.route_requests import contract_routes, prepared
 from tests.support.step_meter import yielding
 from tests.support.step_peaks import counting_work, shrinking
@@ -28,15 +29,16 @@ LIMITS = {
     *("SLICE_ROWS", "INDEX_SLICE_ROWS", "ROWS_PER_SLICE", "ROWS_PER_STEP", "JOBS_PER_STEP", "SLICE_ATTEMPTS"),
     *("FORMS_PER_SLICE", "NAMESPACES_PER_SLICE", "STEPS_PER_SLICE", "OPS_PER_COMMAND", "MEMBERS_PER_OP", "BATCH_SIZE"),
     *("MAX_EXAMINED", "MIN_EXAMINED", "MAX_SORTED", "FIRST_COUNTED", "MAX_COUNT", "MAX_COUNTED", "DURATION_SAMPLE"),
-    *("MAX_LISTED", "MAX_ITEMS", "MAX_GROUPS", "MAX_NOTES", "_NEWEST_FAILURES"),
+    *("MAX_LISTED", "MAX_ITEMS", "MAX_GROUPS", "MAX_NOTES", "_NEWEST_FAILURES", "RECHECKED", "MAX_PASSING"),
 }
 MAX_GROWTH = 4
 """Units of work for each further item: enough to collect the results of earlier steps, but not to read a row."""
 OTHER_GROWTH = {
     # These requests list the backlog. One step derives the keys of all their items, which are at most 200.
     **dict.fromkeys(("/v1/rerun/batch", "/v1/resolve/batch", "/v1/cancel/batch"), 50),
-    # These sort and filter one summary for each failing task in a single step.
-    **dict.fromkeys(("/v1/status", "/metrics", MONITOR[1]), 30),
+    # A step fills a sample or a round up to its cap, which these sizes do not reach, or lists the problems of one page.
+    **dict.fromkeys(("/v1/status", "/metrics"), 7),
+    MONITOR[1]: 14,
 }
 MAX_UNITS = 75_000
 """Of one step with the real limits: about 0.15 s on a slow host."""
@@ -111,6 +113,21 @@ async def test_a_step_without_its_limit_is_found(monkeypatch, limit, module, sha
     monkeypatch.setitem(globals(), "LIMITS", LIMITS - {limit})
     monkeypatch.setattr(module, limit, 1_000_000)
     assert await find_growth(shape, [("GET", path)])
+
+
+async def test_a_redelivery_selects_and_counts_across_slices():
+    site = await backlogs.small_site()
+    await site.post("/v1/apply", {"endpoints": [BANK | {"name": "sliced"}]})
+    job = {"call": None, "webhook": {"endpoint": "sliced"}, "retry": {"attempts": 1}}
+    run_ids = sorted(await backlogs.submit(site, (job | {"id": f"j{n}"} for n in range(4))))
+    for run_id in run_ids:
+        site.fail(run_id)
+    resolved = {run_ids[0], run_ids[3]}
+    for run_id in resolved:
+        await site.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
+    with shrinking({"INDEX_SLICE_ROWS"}, 2):
+        reply = await site.post("/v1/redeliver", {"endpoint": "demo/sliced", "since": site.at(0)})
+    assert (sorted(reply["runs"]), reply["resolved"]) == (sorted({*run_ids} - resolved), len(resolved))
 
 
 @pytest.mark.exhaustive

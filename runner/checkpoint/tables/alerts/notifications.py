@@ -40,8 +40,8 @@ _COVERING: Final = (
     f" WHERE {IS_RULE} AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown', 'condition')"
 )
 _IN_USE: Final = (
-    "SELECT namespace FROM stored WHERE jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
-    f" WHERE namespace = stored.namespace AND {IS_SCHEDULE} AND deleted_ms IS NULL) ORDER BY namespace"
+    "SELECT namespace FROM stored WHERE (jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
+    f" WHERE namespace = stored.namespace AND {IS_SCHEDULE} AND deleted_ms IS NULL))"
 )
 _PAGERDUTY_RULES: Final = (
     f"SELECT schedule_id FROM schedules INDEXED BY schedules_listening WHERE {IS_RULE} AND deleted_ms IS NULL"
@@ -124,12 +124,11 @@ def uncovered_namespaces(db: sqlite3.Connection, namespaces: Collection[str] | N
     covered = {name for (name,) in db.execute(_COVERING)}
     if "*" in covered:
         return []
-    with closing(db.execute(_IN_USE)) as rows:
-        return list(
-            islice(
-                (name for (name,) in rows if name not in covered and (namespaces is None or name in namespaces)), limit
-            )
-        )
+    if namespaces is not None:
+        uncovered = sorted(set(namespaces) - covered)
+        return [name for name in uncovered if db.execute(f"{_IN_USE} AND namespace = ?", (name,)).fetchone()][:limit]
+    with closing(db.execute(f"{_IN_USE} ORDER BY namespace")) as rows:
+        return list(islice((name for (name,) in rows if name not in covered), limit))
 
 
 def batch_of(db: sqlite3.Connection, schedule_id: str) -> Batch | None:

@@ -5,7 +5,7 @@
 import heapq
 import json
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
@@ -51,6 +51,9 @@ _SHORTEST_LIMIT: Final = (
     f"SELECT {REQUIRED_WITHIN_S} FROM schedules INDEXED BY schedules_by_limit"
     f" WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0 ORDER BY 1 LIMIT 1"
 )
+_IN_NAMESPACE: Final = (
+    f"SELECT 1 {_REQUIRED} AND listens IN (0, {LISTENS_OF_JOB}) AND namespace = ? AND deleted_ms IS NULL LIMIT 1"
+)
 _NEXT_NAMESPACE: Final = (
     f"SELECT namespace {_REQUIRED} AND listens = ? AND namespace > ? AND deleted_ms IS NULL ORDER BY namespace LIMIT 1"
 )
@@ -77,8 +80,10 @@ def shortest_limit_ms(db: sqlite3.Connection) -> int:
     return DEFAULT_WITHIN_MS if row is None else min(DEFAULT_WITHIN_MS, int(row[0]) * 1_000)
 
 
-def namespaces(db: sqlite3.Connection) -> Iterator[str]:
+def namespaces(db: sqlite3.Connection, among: Collection[str] | None) -> Iterator[str]:
     """Yield the namespaces that have a schedule, or retain a job, that declares `required`, in order."""
+    if among is not None:
+        return (each for each in sorted(among) if db.execute(_IN_NAMESPACE, (each,)).fetchone())
     merged = heapq.merge(_namespaces_of_kind(db, 0), _namespaces_of_kind(db, LISTENS_OF_JOB))
     return (namespace for namespace, _ in groupby(merged))
 

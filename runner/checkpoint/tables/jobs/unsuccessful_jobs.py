@@ -2,6 +2,7 @@
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
+import heapq
 import sqlite3
 from collections.abc import Iterable
 from typing import Final, NamedTuple
@@ -47,20 +48,20 @@ class UnsuccessfulJobs(NamedTuple):
     is_outstanding: bool
 
 
-def scan_by_task(now_ms: int) -> Sliced[list[UnsuccessfulJobs]]:
-    """Return every task and outcome that has a job within `WINDOW_MS`."""
+def scan_by_task(now_ms: int) -> Sliced[Iterable[UnsuccessfulJobs]]:
+    """Return every task and outcome that has a job within `WINDOW_MS`, by task and then the latest first."""
     db = yield
-    found, counted, rows = list[UnsuccessfulJobs](), 0, 0
+    found, counted, rows = {outcome: list[UnsuccessfulJobs]() for outcome in _FROM}, 0, 0
     for outcome, source in _FROM.items():
         key = ""
         while row := db.execute(f"SELECT {JOB_TASK} {source} > ? ORDER BY 1 LIMIT 1", (key,)).fetchone():
             key, limit = row[0], MAX_COUNTED if counted < _MAX_COUNT_ROWS else MIN_COUNTED
             if (jobs := _count(db, key, outcome, now_ms, limit)) is not None:
-                found.append(jobs)
+                found[outcome].append(jobs)
                 counted += jobs.number
             if (rows := rows + _ROWS_PER_TASK + (jobs.number if jobs else 0)) >= INDEX_SLICE_ROWS:
                 db, rows = (yield), 0
-    return found
+    return heapq.merge(*found.values(), key=lambda each: (each.key, -each.ended_ms))
 
 
 def _count(db: sqlite3.Connection, key: str, outcome: JobOutcome, now_ms: int, limit: int) -> UnsuccessfulJobs | None:

@@ -8,9 +8,10 @@ Only failures are indexed. Successes are sampled, so the cost does not depend on
 import sqlite3
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Final, NamedTuple
 from uuid import UUID
 
@@ -23,7 +24,7 @@ from fencepost.runner.checkpoint.tables.jobs.unsuccessful_jobs import (
     scan_by_task,
 )
 from fencepost.runner.checkpoint.tables.schema import JOB_TASK, RUN_TASK
-from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.checkpoint.tables.slices import Sliced, visit
 from fencepost.runner.checkpoint.tables.status import retrying
 from fencepost.runner.checkpoint.tables.status.failing_workers import (
     MAX_SUCCESSES_PER_FAILURE,
@@ -96,6 +97,8 @@ class Failures:
         verdicts: of the tasks with `MIN_FAILED_JOBS`; the oldest verdict first.
         worker_search: continued by the next search.
         is_complete: every task and worker that needs a verdict has one.
+        paging: the tasks that call for a page, other than for their outstanding jobs.
+        by_urgency: all tasks: those that page, and then those whose jobs are not reported as outstanding.
     """
 
     jobs: dict[str, list[UnsuccessfulJobs]] = field(default_factory=dict)
@@ -106,24 +109,8 @@ class Failures:
     verdicts: dict[str, Verdict] = field(default_factory=dict)
     worker_search: WorkerSearch = field(default_factory=WorkerSearch)
     is_complete: bool = True
-
-    @property
-    def paging(self) -> list[str]:
-        """The tasks that call for a page, other than for their outstanding jobs."""
-        interrupted = (
-            each.key
-            for jobs in self.jobs.values()
-            for each in jobs
-            if each.outcome == "interrupted" and not each.is_outstanding
-        )
-        keep_failing = (key for key, keeps_failing in self.retried.items() if keeps_failing)
-        return list(dict.fromkeys((*self.tasks, *interrupted, *keep_failing)))
-
-    @property
-    def by_urgency(self) -> list[str]:
-        """All tasks: those that page, and then those whose jobs are not reported as outstanding."""
-        undecided = (key for key, jobs in self.jobs.items() if not all(each.is_outstanding for each in jobs))
-        return list(dict.fromkeys((*self.paging, *undecided, *self.retried, *self.jobs)))
+    paging: list[str] = field(default_factory=list)
+    by_urgency: list[str] = field(default_factory=list)
 
     def of_task(self, key: str) -> TaskFailures:
         return TaskFailures(key, self.jobs.get(key, ()), self.tasks.get(key), self.retried.get(key, False))
@@ -136,27 +123,63 @@ def scan_failures(now_ms: int, previous: Failures) -> Sliced[Failures]:
     # A job that uses up its attempts meanwhile is then found by one of the two.
     found.retried = yield from retrying.scan_tasks(now_ms)
     counts, latest_failure = Counter[str](), dict[str, UnsuccessfulJobs]()
-    for each in sorted((yield from scan_by_task(now_ms)), key=lambda each: (each.key, -each.ended_ms)):
-        found.jobs.setdefault(each.key, []).append(each)
-        found.rows_read += 10 + each.number // 10
-        if each.outcome in FAILURES:
-            counts[each.key] += each.number
-            latest_failure.setdefault(each.key, each)
-    wanted = {key: each for key, each in latest_failure.items() if counts[key] >= MIN_FAILED_JOBS}
-    found.verdicts = {key: each for key, each in previous.verdicts.items() if key in wanted}
-    max_rows = found.rows_read + _MAX_SAMPLE_ROWS
-    for key in [*(key for key in wanted if key not in found.verdicts), *found.verdicts]:
-        if found.rows_read < max_rows:
-            db = yield
-            found.verdicts[key] = _judge(db, wanted[key], counts[key], now_ms, found)
-    for key, count in counts.items():
+
+    def add(jobs: UnsuccessfulJobs) -> None:
+        found.jobs.setdefault(jobs.key, []).append(jobs)
+        found.rows_read += 10 + jobs.number // 10
+        if jobs.outcome in FAILURES:
+            counts[jobs.key] += jobs.number
+            latest_failure.setdefault(jobs.key, jobs)
+
+    def keep_verdict(key: str) -> None:
+        if counts[key] >= MIN_FAILED_JOBS:
+            found.verdicts[key] = previous.verdicts[key]
+
+    def note_mass_failure(key: str) -> None:
         verdict = found.verdicts.get(key, Verdict())
-        if count >= MANY_FAILED_JOBS or verdict.is_failing:
+        if counts[key] >= MANY_FAILED_JOBS or verdict.is_failing:
             namespace, _, task = key.partition("/")
-            found.tasks[key] = FailingTask(namespace, task, count, latest_failure[key].run_id, verdict.since_ms)
+            found.tasks[key] = FailingTask(namespace, task, counts[key], latest_failure[key].run_id, verdict.since_ms)
+
+    yield from visit((yield from scan_by_task(now_ms)), add)
+    yield from visit(previous.verdicts, keep_verdict)
+    unjudged = yield from _select(counts, lambda key: counts[key] >= MIN_FAILED_JOBS and key not in found.verdicts)
+    wanted, max_rows = [*unjudged, *found.verdicts], found.rows_read + _MAX_SAMPLE_ROWS
+    for key in wanted:
+        if found.rows_read >= max_rows:
+            break
+        db = yield
+        found.verdicts[key] = _judge(db, latest_failure[key], counts[key], now_ms, found)
+    yield from visit(counts, note_mass_failure)
+    yield from _rank(found)
     found.rows_read += worker_rows + 5 * len(found.retried)
     found.is_complete = knows_workers and len(found.verdicts) == len(wanted)
     return found
+
+
+def _rank(found: Failures) -> Sliced[None]:
+    """Fill in `paging` and `by_urgency`."""
+
+    def undecided(key: str) -> list[str]:
+        return [each.outcome for each in found.jobs[key] if not each.is_outstanding]
+
+    interrupted = yield from _select(found.jobs, lambda key: "interrupted" in undecided(key))
+    keep_failing = yield from _select(found.retried, lambda key: found.retried[key])
+    found.paging = yield from _select(chain(found.tasks, interrupted, keep_failing))
+    unreported = yield from _select(found.jobs, lambda key: bool(undecided(key)))
+    found.by_urgency = yield from _select(chain(found.paging, unreported, found.retried, found.jobs))
+
+
+def _select(keys: Iterable[str], is_wanted: Callable[[str], bool] = lambda _: True) -> Sliced[list[str]]:
+    """Return the wanted keys in order, each once."""
+    selected: dict[str, None] = {}
+
+    def consider(key: str) -> None:
+        if is_wanted(key):
+            selected[key] = None
+
+    yield from visit(keys, consider)
+    return list(selected)
 
 
 def _judge(db: sqlite3.Connection, jobs: UnsuccessfulJobs, failed: int, now_ms: int, found: Failures) -> Verdict:

@@ -16,15 +16,21 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import IS_SCHEDULE, NOT_JOB, RESTORES, TARGET_ENDPOINT
-from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
+from fencepost.runner.checkpoint.tables.slices import INDEX_SLICE_ROWS, SLICE_ROWS, Sliced
 
 EndpointName = tuple[str, str]
 """Namespace and name."""
 
 _BY_ENDPOINT: Final = "runs.namespace = ? AND runs.endpoint = ? AND runs.state = ?"
 _NEWEST: Final = f"SELECT run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id < ? ORDER BY run_id DESC LIMIT ?"
-_ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NULL ORDER BY run_id LIMIT ?"
-_RESOLVED: Final = f"SELECT COUNT(*) FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NOT NULL"
+_UNRESOLVED: Final = (
+    f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT}"
+    " AND run_id BETWEEN ? AND ? AND resolution IS NULL ORDER BY run_id LIMIT ?"
+)
+_COUNT_SLICE: Final = (
+    "SELECT COUNT(*), COUNT(resolution), MAX(run_id)"
+    f" FROM (SELECT run_id, resolution FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? ORDER BY run_id LIMIT ?)"
+)
 _SCHEDULES: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_by_endpoint WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
     f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook'"
@@ -83,28 +89,31 @@ def scan_missed(
         after = schedules[-1].schedule_id if len(schedules) == SLICE_ROWS else None
 
 
-def ids_since(
-    db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str, limit: int
-) -> list[tuple[int, str]]:
-    """Return the time and id of an endpoint's deliveries in these states since `since_ms` and past the ID `after`, in order.
+def scan_since(
+    endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str, limit: int
+) -> Sliced[tuple[list[tuple[int, str]], int]]:
+    """Search an endpoint's deliveries in these states since `since_ms` and past the ID `after`.
 
-    Resolved ones are left out.
+    Returns:
+        The time and ID of the first `limit` that are not resolved, in order, and the number of all resolved ones.
     """
-    from_id = _from_id(since_ms, after)
-    rows = (db.execute(_ENDED, (*endpoint, state.value, from_id, limit)).fetchall() for state in states)
-    return sorted(row for several in rows for row in several)[:limit]
+    found, resolved = set[tuple[int, str]](), 0
+    for state in states:
+        from_id = max(RunCursor(since_ms, 0, "").first_run_id, _next_id(after))
+        missing, rows = limit, INDEX_SLICE_ROWS
+        while rows == INDEX_SLICE_ROWS:
+            db = yield
+            source = (*endpoint, state.value, from_id)
+            rows, resolved_rows, last_id = db.execute(_COUNT_SLICE, (*source, INDEX_SLICE_ROWS)).fetchone()
+            unresolved = db.execute(_UNRESOLVED, (*source, last_id, missing)).fetchall()
+            found.update(unresolved)
+            missing, resolved, from_id = missing - len(unresolved), resolved + resolved_rows, _next_id(last_id or "")
+    return sorted(found)[:limit], resolved
 
 
-def count_resolved(
-    db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str
-) -> int:
-    """Count the deliveries that `ids_since` leaves out."""
-    from_id = _from_id(since_ms, after)
-    return sum(int(db.execute(_RESOLVED, (*endpoint, state.value, from_id)).fetchone()[0]) for state in states)
-
-
-def _from_id(since_ms: int, after: str) -> str:
-    return max(RunCursor(since_ms, 0, "").first_run_id, f"{after} ")  # the space makes `after` exclusive
+def _next_id(run_id: str) -> str:
+    """Return a bound that sorts after this ID and before all later ones."""
+    return f"{run_id} "
 
 
 def may_have_been_delivered(db: sqlite3.Connection, run: Run, *, excludes_unsent: bool = True) -> bool:

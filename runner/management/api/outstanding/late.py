@@ -86,6 +86,6 @@ def _describe_wait(db: sqlite3.Connection, run: Run | None, diagnose: DiagnoseTa
 def with_required_work(db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None) -> StatusForm:
     """Add the namespaces for whose required work no rule would page."""
     watched = open_alerts.watched_namespaces(db)
-    required = [] if None in watched else required_chains.namespaces(db)
-    unpaged = (each for each in required if each not in watched and (namespaces is None or each in namespaces))
+    required = [] if None in watched else required_chains.namespaces(db, namespaces)
+    unpaged = (each for each in required if each not in watched)
     return replace(form, unpaged_namespaces=list(islice(unpaged, MAX_LISTED)))

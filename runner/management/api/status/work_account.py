@@ -150,7 +150,7 @@ class WorkAccount:
         listed.update(f"{each.namespace}/{each.task}" for each in status.retrying)
         failures, number, cut = self._failures, 0, set[str]()
         lists: dict[str, Container[str]] = {"mass_failures": failures.tasks, "retrying": failures.retried}
-        for keys in slices.batches(failures.jobs.keys() | failures.retried.keys()):
+        for keys in slices.batches(failures.by_urgency):
             yield
             for key in keys:
                 if key not in listed and may_access(self.principal, key.partition("/")[0]):

@@ -1,6 +1,7 @@
 """Lists webhook deliveries and builds redelivery operations."""
 
 import sqlite3
+from bisect import insort
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -233,17 +234,22 @@ def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, pri
     since_ms = max(
         request.since_ms, UUID(request.after).int >> 80 if request.after else 0
     )  # an ID starts with its time
-    runs = deliveries.ids_since(db, request.endpoint, states, since_ms, request.after, MAX_WAITING + 1)
-    resolved = deliveries.count_resolved(db, request.endpoint, states, since_ms, request.after)
-    cluster_id, missed_ranges = queries.head(db).cluster_id, list[_MissedRange]()
+    cluster_id, unresolved = queries.head(db).cluster_id, list[_MissedRange]()
+    runs, resolved = yield from deliveries.scan_since(
+        request.endpoint, states, since_ms, request.after, MAX_WAITING + 1
+    )
 
     def add(schedule: Schedule, skips: list[SkipRange]) -> None:
+        nonlocal resolved
         first_ms = max(since_ms, (schedule.pruned_before_ms or 0) + 1)
-        missed_ranges.extend(_MissedRange(schedule, skip, max(skip.first_ms, first_ms)) for skip in skips)
+        for skip in skips:
+            if is_resolved(skip):
+                resolved += skip.count
+            else:
+                missed = _MissedRange(schedule, skip, max(skip.first_ms, first_ms))
+                insort(unresolved, missed, key=lambda each: each.from_ms)
 
     yield from deliveries.scan_missed(request.endpoint, since_ms, add)
-    resolved += sum(each.skip.count for each in missed_ranges if is_resolved(each.skip))
-    unresolved = sorted((each for each in missed_ranges if not is_resolved(each.skip)), key=lambda each: each.from_ms)
     selection = yield from _take_oldest(runs, unresolved, cluster_id, request.after)
     return replace(selection, resolved=resolved)
 

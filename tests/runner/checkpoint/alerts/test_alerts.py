@@ -79,6 +79,7 @@ def test_uncovered_namespaces(changes, uncovered):
     driver = with_rule(webhook_checkpoint(), **changes)
     assert uncovered_namespaces(driver.db, None, 10) == uncovered
     assert uncovered_namespaces(driver.db, {"ops"}, 10) == []
+    assert uncovered_namespaces(driver.db, {"ops", *uncovered}, 10) == uncovered
 
 
 def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule():

@@ -191,9 +191,8 @@ def test_the_cost_is_flat_in_the_number_of_waiting_jobs(monkeypatch):
             await serve(worker, 1, failing(worker, retry_in_ms=3_600_000))
             form, later_ms = structs.replace(status(one), retrying=[]), one.clock.wall_ms() + retrying.FAILING_FOR_MS
             with counting(one.log.db) as cost:
-                one.management.failures.found = Failures(
-                    retried=slices.complete(one.log.db, retrying.scan_tasks(later_ms))
-                )
+                retried = slices.complete(one.log.db, retrying.scan_tasks(later_ms))
+                one.management.failures.found = Failures(retried=retried, by_urgency=list(retried))
                 search = work_account.WorkAccount(one.management, OPERATOR, later_ms, False).scan_first(form)
                 (found,) = slices.complete(one.log.db, search).retrying
             assert (found.count, found.has_more, found.keeps_failing) == (10, True, True)
