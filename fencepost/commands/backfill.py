@@ -26,8 +26,8 @@ def register(commands: Commands) -> None:
     description = "also run skipped occurrences; excluded and shadow ones are never run"
     backfill.add_argument("--include-skipped", action="store_true", help=description)
     description = (
-        "also run occurrences that MAY ALREADY HAVE RUN: no longer on record, before a restore, or before the times"
-        " were edited; and those beyond max_runs"
+        "also run occurrences that MAY ALREADY HAVE RUN: no longer on record, before a restore, or due under earlier"
+        " times or in shadow mode; and those beyond max_runs"
     )
     backfill.add_argument("--force", action="store_true", help=description)
     description = (

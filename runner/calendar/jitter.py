@@ -25,6 +25,6 @@ def start_ms(schedule_id: str, scheduled_for_ms: int, longest_ms: int, *, next_m
 
 
 def _occurrence_hash(schedule_id: str, scheduled_for_ms: int) -> int:
-    """Hash an occurrence to 256 bits, which makes modulo bias negligible."""
+    """Hash an occurrence to 256 bits, which makes modulo bias negligible. Never change it: all releases must agree."""
     text = f"jitter/{schedule_id}/{format_timestamp(scheduled_for_ms)}"
     return int.from_bytes(hashlib.sha256(text.encode()).digest(), "big")

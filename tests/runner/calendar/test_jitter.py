@@ -48,7 +48,7 @@ def test_c28_offsets_do_not_drift_and_are_deterministic_per_schedule() -> None:
     assert 9_000 < mean < 11_000, "spread over the whole length"
 
 
-def test_the_offset_matches_the_documentation() -> None:
+def test_the_formula_never_changes() -> None:
     text = f"jitter/{ONE}/2026-12-25T09:00:00Z"
     drawn = int(hashlib.sha256(text.encode()).hexdigest(), 16) % 600_001
     assert start_ms(ONE, 1_798_189_200_000, 600_000, next_ms=None, window_ms=HOUR) == 1_798_189_200_000 + drawn

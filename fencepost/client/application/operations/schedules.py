@@ -203,7 +203,7 @@ class ScheduleOperations(BaseOperations):
         Args:
             since: with `until`, bounds the scheduled time, inclusively. A date is a whole day in the schedule's zone.
             include_skipped: also run occurrences that were skipped, except by an exclusion or a shadow schedule.
-            force: also run those that may already have run: pruned, before a restore, or served by an earlier trigger.
+            force: also run those that may already have run: pruned, before a restore, or under an earlier definition.
                 It also runs those beyond `max_runs`.
             succeeded: like `force`, and even if a manual run did their work, or it succeeded in lost history.
         """
