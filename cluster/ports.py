@@ -152,7 +152,7 @@ class Timing:
         raft_min_s: minimum election timeout. Raise it if slow networks, disks or hosts cause needless elections.
         raft_max_s: maximum election timeout; twice `raft_min_s`.
         heartbeat_s: heartbeat interval; about a third of `raft_min_s`.
-        commit_delay_s: how long a new commit index waits to be sent with the next entries.
+        commit_delay_s: how long the leader delays announcing a commit, in case it can go out with the next change.
     """
 
     raft_min_s: float = 0.45

@@ -22,26 +22,27 @@ class Timing:
     """The owner's timeouts and intervals, as shown by `status` and in docs/reference/timing.md.
 
     Attributes:
-        acquire_s: a leader steps down if it cannot acquire the checkpoint in this time. Raise it for many schedules on
-            slow hosts.
-        stalled_s: an owner steps down if a turn hangs, or fails to start after a pulse, for this long.
-        propose_s: proposal timeout. A command still queued is not applied; an appended one has an unknown outcome.
-        pulse_s: maximum interval between turns.
-        poll_s: maximum time that a poll is held; the workers' largest `poll_wait_s`.
-        repeat_s: the same while the worker has outstanding claims or stop requests.
-        claim_s: a claim without a permit is fenced this long after the claim, last permit request or takeover.
+        acquire_s: a newly elected voter steps down if it cannot take over as the owner in this time. Raise it for many
+            schedules on slow hosts.
+        stalled_s: an owner steps down if a pass of its scheduling loop hangs, or is overdue, for this long.
+        propose_s: how long a change may take to replicate. It then fails, or has an unknown outcome if it is in the log.
+        pulse_s: maximum interval between passes of the owner's scheduling loop.
+        poll_s: how long a voter may hold a worker's request for work open; the workers' largest `poll_wait_s`.
+        repeat_s: how soon a job assignment or stop request that is still open is sent to its worker again.
+        claim_s: how long a worker has to get the permit for an assigned job, before the job is taken back. It counts
+            from the assignment, the last permit request or a change of owner.
         contact_s: silence after which a worker is lost and its attempts become Unknown, counted only while the owner can
             commit. Higher values tolerate longer partitions but detect failures later.
-        stop_grace_s: assumed time between SIGTERM and SIGKILL. Does not change the worker's 10 s.
-        stop_deadline_s: further time after which an unconfirmed stop is unresolved. Raise it for slow remote engines.
+        stop_grace_s: how long the owner assumes that a job has between SIGTERM and SIGKILL. Workers always allow 10 s.
+        stop_deadline_s: time after `stop_grace_s` until an unconfirmed stop needs a person. Raise it for slow remote jobs.
         retry_elsewhere_s: how long a retry that is due waits for a worker on which its run has not failed.
         drain_s: how long an owner without a successor waits for running attempts at shutdown. Keep it below the
             service manager's timeout.
-        clock_seen_s: maximum age of a peer's clock reading. Scale it with `heartbeat_s`.
-        clock_step_s: a larger step of the median clock suspends run creation.
-        clock_steady_s: how long the clocks must agree before it resumes.
-        operation_kept_s: retention of operation keys and their results.
-        sweep_s: delay between retention sweeps; the first waits half as long.
+        clock_seen_s: how long a reading of another voter's clock counts toward their median. Scale it with `heartbeat_s`.
+        clock_step_s: if the median of the voters' clocks jumps by more than this, scheduling is paused.
+        clock_steady_s: how long the clocks must agree before scheduling resumes.
+        operation_kept_s: how long a request's `--key` or Idempotency-Key is remembered, with its result.
+        sweep_s: delay between searches for records that are past their retention; the first waits half as long.
         linger_s: minimum retention of a finished run, since callers may be waiting for its result.
     """
 

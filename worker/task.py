@@ -83,11 +83,11 @@ class Run:
         instant: when the run was scheduled or triggered, UTC. For its date, use `local_time`.
         idempotency_key: the same on every attempt, so that a receiver can drop duplicates.
         fencing_token: increases with every attempt; a resource that stores the highest one can reject a stale attempt.
-        attempt: the attempt number, from 1. Restoring the cluster from a backup skips a million.
+        attempt: the attempt number, from 1. It jumps by a million if the cluster is restored from a backup.
         deadline: when the timeout expires, UTC; None without a timeout.
         task: the name given to `@task`.
         job_id: the `id` given to `submit`; None for a run of a schedule.
-        utc_offset: of `local_time`; None if the cluster did not supply it.
+        utc_offset: the UTC offset of `local_time`; None if the cluster did not supply it.
     """
 
     id: str
@@ -161,9 +161,9 @@ class Run:
     def raise_if_cancelled(self) -> None:
         """Raise `asyncio.CancelledError` if the task should stop.
 
-        The attempt is then Cancelled or, after a timeout or shutdown, cut off: it is retried if the work is idempotent,
-        and is otherwise interrupted. A task that records and skips its finished items can ask for a retry instead, with
-        `if run.cancelled: raise RetryLater(after=0)`.
+        After a cancellation, the run is then Cancelled. After a timeout or shutdown, it is retried if it is idempotent,
+        and otherwise ends as Quiesced. A task that records its finished items, and skips them on a retry, can ask for
+        that retry instead, with `if run.cancelled: raise RetryLater(after=0)`.
         """
         if self.cancelled:
             from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and blocking tasks rarely need it
@@ -304,7 +304,7 @@ def task[F: Callable[..., object]](
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
-    A first parameter `run: Run` is optional and receives the current attempt. The others are the task's arguments.
+    A task's first parameter can be `run: Run`, which receives the current attempt. The others are the task's arguments.
 
     By default an `async def` runs on one shared event loop and any other function in its own thread. With
     `isolation="process"` each attempt runs in a new process, which can be killed and survives a worker restart.
@@ -315,13 +315,13 @@ def task[F: Callable[..., object]](
         timeout: the default limit on each attempt.
         aliases: earlier names, by which stored jobs and schedules may still call it.
         required: whether a job or occurrence that fails or is skipped stays outstanding until it succeeds or is
-            resolved. If nothing sets it, that applies to jobs, and to schedules that are due at most once a day.
-        required_within: the default time after which such work is late if it is unfinished. It implies `required`.
+            resolved. By default, that applies to one-off jobs, and to schedules that are due at most once a day.
+        required_within: the default time after which unfinished work is reported as late. It implies `required`.
         idempotent: whether a repeat is harmless. If True, an attempt that was cut off or lost is retried once it has
             stopped. By default, only the task's own failures are retried. If False, only an attempt that asks for it
             is retried, and no job or schedule can override that.
-        pool: the pool of its jobs and schedules, unless they name another one than `default`. An operator defines it.
-        on_unknown: the default of that setting of a job or schedule.
+        pool: the pool in which its jobs and schedules run, unless they name one besides `default`. An operator defines it.
+        on_unknown: the default for how long a run with an unknown outcome blocks its schedule and keeps its slot.
         store_result: keep the return value of each one-off job, for `Job.result`.
 
     Raises:
@@ -400,9 +400,10 @@ def around_task[H: Hook](hook: H) -> H:
     """Register a hook that wraps every task. Hooks nest in registration order, the first outermost.
 
     `hook(run)` returns a context manager, which is entered in the task's own thread or asyncio task. An `async def`
-    task prefers `async with`; other tasks skip a hook that is only asynchronous. If entering fails, the attempt fails
-    and the task is not called. A hook sees the task's exception but cannot suppress it. If it raises after the task has
-    succeeded, the attempt is interrupted, so a hook that only observes or cleans up should catch its own errors.
+    task enters it with `async with` if it can; other tasks skip a hook that is only asynchronous. If entering fails,
+    the attempt fails and the task is not called. A hook sees the task's exception but cannot suppress it. If the hook
+    raises after the task has succeeded, the run ends as interrupted, so a hook that only observes or cleans up should
+    catch its own errors.
 
     Raises:
         TypeError: the hook is a bare generator or coroutine function.
@@ -430,9 +431,10 @@ def process_setup[S: Callable[[], object]](setup: S) -> S:
 def lifespan[L: Callable[[], AbstractContextManager[object] | AbstractAsyncContextManager[object]]](function: L) -> L:
     """Register a function without parameters that returns a context manager, plain or async, for shared resources.
 
-    A worker enters it once before it takes work, and leaves it after its last task. So does the process of an isolated
-    task, if its imports register it. An async one runs on the tasks' event loop, and a plain one in its own thread.
-    What it starts belongs to no attempt. Several nest in registration order. A failure on entry stops the worker.
+    A worker enters the context manager once before it takes work, and leaves it after its last task. So does an
+    isolated task's process, if its imports register it. An async one runs on the tasks' event loop, and a plain one in
+    its own thread. No run waits for threads or processes that it starts. Several nest in registration order. A failure
+    on entry stops the worker.
 
     Raises:
         TypeError: the function has a required parameter, or is a bare generator or coroutine function.
@@ -477,7 +479,7 @@ def _check_returns_manager(function: Function, kind: str, decorator: str) -> Non
 
 @contextmanager
 def detached() -> Iterator[None]:
-    """Exclude work started in this block from the current attempt, such as a helper process that tasks share."""
+    """Keep the current run from waiting for what this block starts, such as a helper process that tasks share."""
     token, run_token = CURRENT_TRACKER.set(None), CURRENT_RUN.set(None)
     try:
         yield

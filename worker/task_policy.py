@@ -35,8 +35,8 @@ Duration: TypeAlias = timedelta | float | str
 class RetryLater(Exception):
     """Raise it in a task to fail this attempt and start the next after a chosen delay.
 
-    It uses up one of the `attempts` of a schedule, or of a job that sets them. Any other job may raise it 300 times
-    within 24 hours.
+    `RetryLater` uses up one of the `attempts` in the retry policy of a schedule, or of a one-off job that sets them.
+    Any other one-off job may raise it 300 times within 24 hours.
 
     The retry starts the function from the top. Unless the task is idempotent, raise it only where that repeats no effect.
 

@@ -22,25 +22,26 @@ class Timing:
     """The `[timing]` table of a worker's configuration, as shown in docs/reference/timing.md.
 
     Attributes:
-        poll_wait_s: the long-poll timeout, at most 5. Keep it below proxy idle timeouts.
+        poll_wait_s: how long a poll for work may wait for an answer, at most 5. Keep it below proxy idle timeouts.
         poll_pause_s: the delay between polls that repeatedly return faster than this with no new work.
         backoff_first_s: the delay after the first failed request.
         backoff_most_s: the maximum retry delay.
-        denied_repeat_s: the delay before repeating a denied report.
-        grant_expiry_s: how long after the first request a permit may be used, at most 60. A later one is forfeited.
+        denied_repeat_s: the delay before a job's report is sent again after the owner has rejected it.
+        grant_expiry_s: how long after asking for a permit the worker may still launch the job, at most 60. It gives
+            back a permit that is older.
         termination_grace_s: the platform's time from SIGTERM to SIGKILL. Unset, 30 s is assumed for a container or
             an embedded worker.
         drain_s: how long shutdown waits before it asks running work to stop, instead of the wait derived from the grace
             period. Without a configured grace period, allow `drain_s` + 2 * `flush_s` before SIGKILL.
-        host_shutdown_s: the same when the host shuts down.
-        flush_s: how long shutdown then waits for reports to be acknowledged.
+        host_shutdown_s: how long running work may continue when the whole host shuts down, before it is asked to stop.
+        flush_s: how long the end of a shutdown waits for the cluster to acknowledge the last results.
         engine_missing_s: how long a remote engine may answer "not found", or a pod's node may be unresponsive, before the
             outcome is unknown. The submission may still be in flight, or a proxy may be answering while the engine starts.
         engine_silent_s: how long requests to a remote engine or the Kubernetes API may fail before the outcome is unknown.
-        retention_s: the interval, from an attempt's final acknowledgement, between checks whether the owner has pruned
-            its run, so that its ledger row and output can be deleted. A compacted row without output is checked only
-            every eighth time.
-        prune_every_s: the interval between scans for old ledger rows and attested pods.
+        retention_s: how often the worker asks whether a finished attempt's run has been pruned, so that it can delete
+            its own record and output. It counts from when the result was acknowledged. A compacted record without
+            output is checked only every eighth time.
+        prune_every_s: the interval between scans for old records of attempts, and for attested pods, to delete.
     """
 
     poll_wait_s: float = 5.0

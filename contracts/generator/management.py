@@ -37,7 +37,7 @@ ABOUT: Final = (
     "the caller's bearer token. Timestamps are strings such as `2026-03-01T00:00:00Z`, with a fraction only "
     "if it is not zero. Runs and events are listed newest first, and new rows do not shift later pages. "
     "Errors are always "
-    "application/problem+json and include `certainty`: `not_done` changed nothing; after `unknown`, retry "
+    "application/problem+json and include `certainty`: after `not_done`, nothing has changed; after `unknown`, retry "
     "with the same Idempotency-Key. Ignore unknown response fields. Unknown request fields and query "
     "parameters are rejected, so that a typo cannot select a default. For a namespace-restricted credential, "
     "objects in other namespaces are omitted from lists and reported as not found. Errors are checked in "
@@ -53,7 +53,7 @@ REACH: Final[Mapping[NamespaceScope, str]] = {
 
 HEADERS: Final = {
     "Fencepost-Stale": {
-        "description": "The owner was unreachable. The response reflects this voter's state at the given log index.",
+        "description": "The owner was unreachable, so this voter answered from its own data, which may be old. The value is its log index.",
         "schema": {"type": "integer", "minimum": 0},
     },
     "Fencepost-Next": {
@@ -61,11 +61,14 @@ HEADERS: Final = {
         "schema": {"type": "string"},
     },
     "Fencepost-Relayed": {
-        "description": "This voter forwarded a request that only the owner can answer; another address is faster.",
+        "description": "This voter forwarded the request to the owner. Sending it to the owner directly is faster.",
         "schema": {"type": "string", "enum": ["true"]},
     },
-    "Fencepost-Voter": {"description": "The voter that supplied the database.", "schema": {"type": "string"}},
-    "Repr-Digest": {"description": "`sha-256=:BASE64:`, of the whole file (RFC 9530).", "schema": {"type": "string"}},
+    "Fencepost-Voter": {"description": "The voter that supplied a backup.", "schema": {"type": "string"}},
+    "Repr-Digest": {
+        "description": "A backup's checksum, as `sha-256=:BASE64:` (RFC 9530).",
+        "schema": {"type": "string"},
+    },
     **RETRY_AFTER,
     **CHALLENGE,
 }
@@ -76,7 +79,7 @@ PROBLEMS: Final[dict[int, tuple[str, str, dict[str, Any]]]] = {
     400: ("BadRequest", "Invalid query, body or Idempotency-Key; see `detail`.", {}),
     401: (
         "Unauthorized",
-        "The bearer token is missing, invalid or repeated. The response does not reveal which.",
+        "The bearer token is missing, invalid or sent twice. The response does not reveal which.",
         BEARER,
     ),
     403: ("Forbidden", "The credential lacks permission, or a browser sent a cross-site request.", {}),
@@ -84,7 +87,7 @@ PROBLEMS: Final[dict[int, tuple[str, str, dict[str, Any]]]] = {
     408: ("Timeout", "Timed out reading the request body.", {}),
     409: ("Conflict", "The request conflicts with the current state; see `detail`.", STALE),
     410: ("Gone", "The data is no longer retained.", {}),
-    413: ("TooLarge", "The body exceeds the size limit or does not fit in one replicated command.", {}),
+    413: ("TooLarge", "The body exceeds the size limit, or is too large to store as one change.", {}),
     415: ("UnsupportedMediaType", "Content-Type is not JSON.", {}),
     421: (
         "Misdirected",
@@ -112,18 +115,21 @@ REFUSED: Final = {
     "role": {"description": "The credential's role.", "type": "string"},
     "state": {"description": "Current state of the run or attempt.", "type": "string"},
     "row_revision": {"description": "The attempt's current revision.", "type": "integer"},
-    "after": {"description": "Earliest time of an attestation.", "type": "string"},
-    "heard": {"description": "The last report that the work is running.", "type": "string"},
-    "change": {"description": "What made a command `outdated`, such as `restore`.", "type": "string"},
+    "after": {"description": "If an attestation came too early, when it is accepted.", "type": "string"},
+    "heard": {"description": "The worker's last report that the work is running.", "type": "string"},
+    "change": {
+        "description": "For the code `outdated`, what changed since the `mark`, such as `restore`.",
+        "type": "string",
+    },
     "changed_schedule": {"description": "The schedule in which that change happened.", "type": "string"},
-    "from": {"description": "The start of an `outdated` backfill's range.", "type": "string"},
+    "from": {"description": "For an `outdated` backfill, the start of its range.", "type": "string"},
     "to": {"description": "The end of that range.", "type": "string"},
     "retry_at": {
-        "description": "When the retry is due for which a run waits, if a rerun is refused.",
+        "description": "If a rerun is refused because the run awaits a retry, when that retry is due.",
         "type": "string",
     },
     "retry_after_s": {
-        "description": "After a restore: repeat the request, and its key, this much later.",
+        "description": "After a restore: wait this long, then repeat the request with the same Idempotency-Key.",
         "type": "integer",
     },
     "open": {"description": "Number of attempts still awaiting a report.", "type": "integer"},

@@ -185,8 +185,8 @@ OPERATIONS: Final = {
         description=(
             "Atomic. Objects that the body omits are unchanged, unless `prune` deletes them. "
             "Returns 422 for values outside the ranges in "
-            "`fencepost docs reference/schedule-file`. The schema shows the canonical form; the spellings of a schedule file "
-            "are also accepted, such as `every` with a duration, `command.shell` and numbers in `env`."
+            "`fencepost docs reference/schedule-file`. Besides the fields of `ApplyBody`, the body may use a schedule file's "
+            "forms, such as `every` with a duration, `command.shell` and numbers in `env`."
         ),
         refusals="409 422",
         stale=True,
@@ -230,7 +230,7 @@ OPERATIONS: Final = {
     ("GET", "/v1/decisions"): _read(
         "list_decisions",
         "List the runs and skipped ranges that await a decision",
-        description="Runs come first, and then ranges, each oldest first. Only a missing `Fencepost-Next` ends the list.",
+        description="Runs come first, and then ranges, each oldest first. Continue until a page has no `Fencepost-Next`.",
         refusals=(404,),
     ),
     ("GET", "/v1/job"): _read("get_job", "Get a one-off job", refusals=(404,)),
@@ -238,14 +238,15 @@ OPERATIONS: Final = {
         "submit_job",
         "Submit a one-off job, or return the one with its ID",
         "409 422",
-        description="The 409 `job_outcome_unknown` has the outcome `unknown` and is final. See `fencepost docs reference/jobs`.",
+        description="A 409 with the code `job_outcome_unknown` means that an earlier try may have created the job, and that"
+        " repeating the request cannot find out. See `fencepost docs reference/jobs`.",
     ),
     ("POST", "/v1/jobs/batch"): _change(
         "submit_jobs",
         "Submit up to 200 one-off jobs",
         "409",
-        description="Each job is decided as by a single request. Batches may share an Idempotency-Key; a job that was"
-        " already decided under it gets the same result again.",
+        description="Each job is accepted or refused on its own, as by `POST /v1/jobs`. Batches may share an"
+        " Idempotency-Key; a job that was already accepted or refused under that key gets the same result again.",
     ),
     ("POST", "/v1/jobs/reschedule"): _change("reschedule_job", "Postpone a one-off job that is not due yet"),
     ("POST", "/v1/jobs/cancel"): _change("cancel_job", "Cancel a one-off job"),
@@ -262,7 +263,7 @@ OPERATIONS: Final = {
     ("GET", "/v1/matches"): _read(
         "list_matches",
         "Select the runs and Scheduled jobs to rerun, retry now, cancel or resolve",
-        description="This is also the dry run. A run whose state changes between pages may appear twice.",
+        description="Use it to preview a bulk action, and send the matches to its batch route. A run whose state changes between pages may appear twice.",
         refusals=(404,),
     ),
     ("POST", "/v1/rerun/batch"): _change("rerun_batch", "Rerun up to 200 runs", "404 409", description=_BATCH),
@@ -327,7 +328,7 @@ OPERATIONS: Final = {
         "copy_tables",
         "Download this voter's database for a backup",
         (
-            "The copy is this voter's own. Unless it is marked as stale, it contains every change that was "
+            "Unless the response has the header `Fencepost-Stale`, the copy contains every change that was "
             "acknowledged before the request. Returns an SQLite database with a version-specific schema; `fencepost "
             "backup` converts it to a portable file (`fencepost docs operate/backup`). It contains all schedule definitions in "
             "full."
@@ -350,7 +351,7 @@ OPERATIONS: Final = {
     ("POST", "/v1/voters/replace"): _change(
         "replace_voter",
         "Admit a voter's replacement disk",
-        description="Idempotent, even with a different key.",
+        description="Repeating it is harmless, even with a different Idempotency-Key.",
         refusals="409",
     ),
     ("POST", "/v1/attest"): _change(

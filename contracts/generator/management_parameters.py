@@ -35,8 +35,8 @@ _UUID7: Final = {
     "pattern": "^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$",
 }
 _MIN_VERSION: Final = (
-    "The cluster version that the caller needs. A voter whose release does not support it responds with 400 and does "
-    "nothing."
+    "Set it to the cluster version that introduced a feature on which your request relies. A voter whose release is too "
+    "old for that version then responds with 400 and does nothing."
 )
 _PREFER: Final = (
     f"`wait=SECONDS` holds the request, for at most {MAX_WAIT_S:g} s, until the work has finished or is Unknown. The "

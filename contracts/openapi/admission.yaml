@@ -1595,7 +1595,7 @@ components:
           maximum: 9007199254740991
           default: 0
     OwnerView:
-      description: One voter's view of who owns the checkpoint.
+      description: One voter's view of which voter is the owner.
       type: object
       required:
       - voter
@@ -1611,7 +1611,7 @@ components:
           - type: string
           - type: 'null'
         term:
-          description: the Raft term. A later owner has a higher one.
+          description: a number that rises with each election, so a later owner has a higher one.
           type: integer
     Parameter:
       description: One parameter of a task.
@@ -2429,7 +2429,7 @@ components:
       additionalProperties: false
       properties:
         classes:
-          description: for each class of model, the JSON text of its defaults by field.
+          description: for each Pydantic model class in a task's argument, the JSON text of its defaults by field.
           type: array
           items:
             type: object

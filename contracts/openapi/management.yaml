@@ -6,11 +6,11 @@ info:
   description: 'The API for managing a cluster. Send requests to any voter; a non-owner forwards them to the owner
     with the caller''s bearer token. Timestamps are strings such as `2026-03-01T00:00:00Z`, with a fraction only
     if it is not zero. Runs and events are listed newest first, and new rows do not shift later pages. Errors are
-    always application/problem+json and include `certainty`: `not_done` changed nothing; after `unknown`, retry
-    with the same Idempotency-Key. Ignore unknown response fields. Unknown request fields and query parameters are
-    rejected, so that a typo cannot select a default. For a namespace-restricted credential, objects in other namespaces
-    are omitted from lists and reported as not found. Errors are checked in this order: 431; 401; 421; 404 and 405
-    for paths; 403; 413; 429 and 503 for overload; 400 and 415; then the operation''s own errors.'
+    always application/problem+json and include `certainty`: after `not_done`, nothing has changed; after `unknown`,
+    retry with the same Idempotency-Key. Ignore unknown response fields. Unknown request fields and query parameters
+    are rejected, so that a typo cannot select a default. For a namespace-restricted credential, objects in other
+    namespaces are omitted from lists and reported as not found. Errors are checked in this order: 431; 401; 421;
+    404 and 405 for paths; 403; 413; 429 and 503 for overload; 400 and 415; then the operation''s own errors.'
 servers:
 - url: http://127.0.0.1:7301
   description: The management listener of one voter.
@@ -326,7 +326,8 @@ paths:
       - name: only
         in: query
         required: false
-        description: Only disabled or only unhealthy schedules.
+        description: 'Only paused schedules, or only unhealthy ones: failed, missed, overdue or with an Unknown
+          run.'
         schema:
           enum:
           - disabled
@@ -334,7 +335,7 @@ paths:
       - name: recent
         in: query
         required: false
-        description: Number of recent occurrence states to include per schedule.
+        description: Include the states of this many of each schedule's latest occurrences.
         schema:
           type: integer
           minimum: 0
@@ -511,7 +512,7 @@ paths:
       - name: names
         in: query
         required: true
-        description: NAMESPACE/NAME of each, separated by commas.
+        description: NAMESPACE/NAME of each schedule, notification rule or endpoint, separated by commas.
         schema:
           type: string
           minLength: 1
@@ -839,7 +840,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
+          Excludes work that was due earlier. If `shift` moved a run, its original and its new time both count.
         schema:
           type: string
       - name: until
@@ -852,7 +853,7 @@ paths:
       - name: by_failure
         in: query
         required: false
-        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        description: Apply `since` and `until` to the time of a run's failure, if any, as `/v1/history` does.
         schema:
           type: boolean
           default: false
@@ -1136,16 +1137,16 @@ paths:
       - name: changes
         in: query
         required: false
-        description: Only user requests and ownership changes. The events of one change stay together, so a page
-          may exceed `limit`.
+        description: Only users' requests, and changes of the cluster's owner. The events of one change stay together,
+          so a page may exceed `limit`.
         schema:
           type: boolean
           default: false
       - name: before
         in: query
         required: false
-        description: Pagination cursor from the previous page's `Fencepost-Next` header. A revision number selects
-          older events.
+        description: Pagination cursor from the previous page's `Fencepost-Next` header. Or pass an event's `revision`,
+          to list the events before it.
         schema:
           type: string
       - name: limit
@@ -1266,7 +1267,7 @@ paths:
       - name: incarnation
         in: query
         required: false
-        description: Filter by worker incarnation.
+        description: Filter by the ID of one worker process. A worker gets a new incarnation at each start.
         schema:
           type: string
       - name: host
@@ -1381,8 +1382,8 @@ paths:
       - name: by_failure
         in: query
         required: false
-        description: Count a run when it ended without success, became Unknown or Cancelling, or last had a failed
-          or lost attempt. Other runs count at their due time, as all do without this.
+        description: 'Count each run at the time of its failure: when it ended without success, became Unknown or
+          Cancelling, or last had a failed or lost attempt. Otherwise a run counts at its due time.'
         schema:
           type: boolean
           default: false
@@ -1464,13 +1465,13 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Exclusive start; defaults to the later of now and the planning watermark.
+          List only later occurrences. By default, those that are neither past nor already recorded.
         schema:
           type: string
       - name: explain
         in: query
         required: false
-        description: Include skipped occurrences and the rule behind each occurrence.
+        description: Also list the occurrences that will be skipped, and explain any that is skipped or moved.
         schema:
           type: boolean
           default: false
@@ -1614,8 +1615,8 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Start of the range; defaults to one day before `to`. In both, a day without a time is that whole day in
-          the schedule's zone.
+          Start of the range; defaults to one day before `to`. In `from` and `to`, a date without a time means that
+          whole day in the schedule's time zone.
         schema:
           type: string
       - name: to
@@ -1671,9 +1672,9 @@ paths:
       operationId: apply
       summary: Create, change, rename or prune schedules, rules, endpoints and pools
       description: Atomic. Objects that the body omits are unchanged, unless `prune` deletes them. Returns 422 for
-        values outside the ranges in `fencepost docs reference/schedule-file`. The schema shows the canonical form;
-        the spellings of a schedule file are also accepted, such as `every` with a duration, `command.shell` and
-        numbers in `env`. Returns 403 for a namespace outside the credential's scope.
+        values outside the ranges in `fencepost docs reference/schedule-file`. Besides the fields of `ApplyBody`,
+        the body may use a schedule file's forms, such as `every` with a duration, `command.shell` and numbers in
+        `env`. Returns 403 for a namespace outside the credential's scope.
       security:
       - bearer:
         - operator
@@ -1696,16 +1697,16 @@ paths:
       - name: base64_args
         in: query
         required: false
-        description: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
-          `base64_not_decoded` if a connected worker would take that text for the bytes.
+        description: The task arguments that hold Base64-encoded bytes, separated by commas. The request is refused
+          with `base64_not_decoded` if a connected worker would pass them to the task without decoding them.
         schema:
           type: string
           minLength: 1
       - name: source
         in: query
         required: false
-        description: Where the definitions were written. Without it, stored ones keep their source and new ones
-          have none.
+        description: Where you wrote the definitions, which `prune` goes by. If omitted, a stored one keeps its
+          source.
         schema:
           enum:
           - client
@@ -1714,7 +1715,8 @@ paths:
       - name: from_code
         in: query
         required: false
-        description: With `source=file`, this many leading schedules have the source `code` instead.
+        description: With `source=file`, the body's first N schedules were declared in Python, and get the source
+          `code`.
         schema:
           type: integer
           minimum: 0
@@ -1722,15 +1724,15 @@ paths:
       - name: set
         in: query
         required: false
-        description: The name of the set to which the definitions belong.
+        description: A group name under which `prune` tracks these definitions, instead of their file or module.
         schema:
           type: string
           minLength: 1
       - name: prune
         in: query
         required: false
-        description: Also delete the definitions of the same source that the body omits, in the namespaces that
-          it uses. It needs `set`, or the body's `sources`.
+        description: Also delete the definitions that this set, file or module applied before and the body now omits,
+          in the namespaces that the body uses. It needs `set`, or the body's `sources`.
         schema:
           type: boolean
           default: false
@@ -1752,15 +1754,17 @@ paths:
       - name: strict
         in: query
         required: false
-        description: Refuse the request with the code `strict` if it has any `cautions`.
+        description: Also refuse the request, with the code `strict`, if it looks like a rename or might repeat
+          or drop work.
         schema:
           type: boolean
           default: false
       - name: immediately
         in: query
         required: false
-        description: Make new times, and those that are waiting for a cutover, take effect at once. That can repeat
-          a period or leave one out, which a warning names.
+        description: Change a schedule's times at once, even if a day or other period then gets an extra run or
+          loses one, which a warning names. By default the change waits until that cannot happen. This also ends
+          such a wait.
         schema:
           type: boolean
           default: false
@@ -2263,7 +2267,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
+          Excludes work that was due earlier. If `shift` moved a run, its original and its new time both count.
         schema:
           type: string
       - name: until
@@ -2276,7 +2280,7 @@ paths:
       - name: by_failure
         in: query
         required: false
-        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        description: Apply `since` and `until` to the time of a run's failure, if any, as `/v1/history` does.
         schema:
           type: boolean
           default: false
@@ -2315,7 +2319,7 @@ paths:
       - name: without_resolved
         in: query
         required: false
-        description: Only jobs that nobody has resolved, as the counts of `/v1/tasks` are.
+        description: Omit the jobs that a person has resolved, which `/v1/tasks` also counts separately.
         schema:
           type: boolean
           default: false
@@ -2383,8 +2387,9 @@ paths:
     post:
       operationId: submit_job
       summary: Submit a one-off job, or return the one with its ID
-      description: The 409 `job_outcome_unknown` has the outcome `unknown` and is final. See `fencepost docs reference/jobs`.
-        Returns 403 for a namespace outside the credential's scope.
+      description: A 409 with the code `job_outcome_unknown` means that an earlier try may have created the job,
+        and that repeating the request cannot find out. See `fencepost docs reference/jobs`. Returns 403 for a namespace
+        outside the credential's scope.
       security:
       - bearer:
         - operator
@@ -2392,8 +2397,8 @@ paths:
       - name: base64_args
         in: query
         required: false
-        description: The arguments that hold bytes as Base64, separated by commas. A new job is refused with `base64_not_decoded`
-          if a connected worker would take that text for the bytes.
+        description: The task arguments that hold Base64-encoded bytes, separated by commas. A new job is refused
+          with `base64_not_decoded` if a connected worker would pass them to the task without decoding them.
         schema:
           type: string
           minLength: 1
@@ -2560,7 +2565,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
+          Excludes work that was due earlier. If `shift` moved a run, its original and its new time both count.
         schema:
           type: string
       - name: until
@@ -2573,7 +2578,7 @@ paths:
       - name: by_failure
         in: query
         required: false
-        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        description: Apply `since` and `until` to the time of a run's failure, if any, as `/v1/history` does.
         schema:
           type: boolean
           default: false
@@ -2651,8 +2656,7 @@ paths:
     get:
       operationId: list_decisions
       summary: List the runs and skipped ranges that await a decision
-      description: Runs come first, and then ranges, each oldest first. Only a missing `Fencepost-Next` ends the
-        list.
+      description: Runs come first, and then ranges, each oldest first. Continue until a page has no `Fencepost-Next`.
       security:
       - bearer:
         - inspector
@@ -2672,15 +2676,15 @@ paths:
       - name: schedule
         in: query
         required: false
-        description: 'NAMESPACE/NAME: only this schedule, and the skips of its dependants that no longer wait for
-          it.'
+        description: 'NAMESPACE/NAME: only this schedule, and its dependants'' skipped occurrences that no longer
+          wait for it.'
         schema:
           type: string
           pattern: ^[^/]+/[^/]+$
       - name: state
         in: query
         required: false
-        description: Comma-separated states. A range is Skipped.
+        description: Comma-separated run states. A range of skipped occurrences has the state Skipped.
         schema:
           type: string
       - name: brief
@@ -2693,8 +2697,7 @@ paths:
       - name: fold
         in: query
         required: false
-        description: List a one-off job that is like an earlier one of the page in that item's `alike`, which costs
-          far less.
+        description: List one-off jobs that ended in the same way under the first one's `alike`, which is much faster.
         schema:
           type: boolean
           default: false
@@ -2707,7 +2710,7 @@ paths:
       - name: limit
         in: query
         required: false
-        description: Number of rows per page. A page can have a few more ranges.
+        description: Number of rows per page. A page can exceed it by a few ranges of skipped occurrences.
         schema:
           type: integer
           minimum: 1
@@ -2820,9 +2823,9 @@ paths:
     post:
       operationId: submit_jobs
       summary: Submit up to 200 one-off jobs
-      description: Each job is decided as by a single request. Batches may share an Idempotency-Key; a job that
-        was already decided under it gets the same result again. Returns 403 for a namespace outside the credential's
-        scope.
+      description: Each job is accepted or refused on its own, as by `POST /v1/jobs`. Batches may share an Idempotency-Key;
+        a job that was already accepted or refused under that key gets the same result again. Returns 403 for a
+        namespace outside the credential's scope.
       security:
       - bearer:
         - operator
@@ -2830,8 +2833,8 @@ paths:
       - name: base64_args
         in: query
         required: false
-        description: The arguments that hold bytes as Base64, separated by commas. A new job is refused with `base64_not_decoded`
-          if a connected worker would take that text for the bytes.
+        description: The task arguments that hold Base64-encoded bytes, separated by commas. A new job is refused
+          with `base64_not_decoded` if a connected worker would pass them to the task without decoding them.
         schema:
           type: string
           minLength: 1
@@ -3111,7 +3114,8 @@ paths:
     get:
       operationId: list_matches
       summary: Select the runs and Scheduled jobs to rerun, retry now, cancel or resolve
-      description: This is also the dry run. A run whose state changes between pages may appear twice.
+      description: Use it to preview a bulk action, and send the matches to its batch route. A run whose state changes
+        between pages may appear twice.
       security:
       - bearer:
         - inspector
@@ -3150,7 +3154,7 @@ paths:
         in: query
         required: false
         description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
+          Excludes work that was due earlier. If `shift` moved a run, its original and its new time both count.
         schema:
           type: string
       - name: until
@@ -3163,7 +3167,7 @@ paths:
       - name: by_failure
         in: query
         required: false
-        description: '`since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.'
+        description: Apply `since` and `until` to the time of a run's failure, if any, as `/v1/history` does.
         schema:
           type: boolean
           default: false
@@ -3195,7 +3199,8 @@ paths:
       - name: schedule
         in: query
         required: false
-        description: 'NAMESPACE/NAME: only runs of this schedule. Notifications match only if this names their rule.'
+        description: 'NAMESPACE/NAME: only this schedule''s runs. The runs of notifications match only if this names
+          their rule.'
         schema:
           type: string
           pattern: ^[^/]+/[^/]+$
@@ -3222,8 +3227,8 @@ paths:
       - name: restored
         in: query
         required: false
-        description: 'For a rerun, which needs `force`: only the attested runs of a restore that have not been rerun
-          or resolved. Those that need a person''s decision are `unselected`.'
+        description: Select the attested runs that a restore left without a result, unless they were rerun or resolved.
+          Only for a rerun, with `force`. Those that need a person's decision are returned in `unselected`.
         schema:
           type: boolean
           default: false
@@ -3237,42 +3242,42 @@ paths:
       - name: succeeded
         in: query
         required: false
-        description: As in the batch of a rerun.
+        description: Preview `POST /v1/rerun/batch` with this field of its body set.
         schema:
           type: boolean
           default: false
       - name: force
         in: query
         required: false
-        description: As in the batch of a rerun.
+        description: Preview `POST /v1/rerun/batch` with this field of its body set.
         schema:
           type: boolean
           default: false
       - name: permanent
         in: query
         required: false
-        description: As in the batch of a rerun.
+        description: Preview `POST /v1/rerun/batch` with this field of its body set.
         schema:
           type: boolean
           default: false
       - name: current
         in: query
         required: false
-        description: As in the batch of a rerun.
+        description: Preview `POST /v1/rerun/batch` with this field of its body set.
         schema:
           type: boolean
           default: false
       - name: may_have_run
         in: query
         required: false
-        description: As in the batch of a rerun.
+        description: Preview `POST /v1/rerun/batch` with this field of its body set.
         schema:
           type: boolean
           default: false
       - name: mark
         in: query
         required: false
-        description: As in the batch of a rerun.
+        description: The `mark` of a suggested rerun. Runs that have changed since it was suggested are refused.
         schema:
           type: string
       - name: undo
@@ -3285,8 +3290,8 @@ paths:
       - name: as_of
         in: query
         required: false
-        description: From the first page. Excludes later work from a cancellation, and otherwise runs that changed
-          later.
+        description: The first page's `as_of`. A cancellation then omits newer work, and other actions omit runs
+          changed since.
         schema:
           type: string
       - name: after
@@ -4184,7 +4189,7 @@ paths:
     get:
       operationId: copy_tables
       summary: Download this voter's database for a backup
-      description: The copy is this voter's own. Unless it is marked as stale, it contains every change that was
+      description: Unless the response has the header `Fencepost-Stale`, the copy contains every change that was
         acknowledged before the request. Returns an SQLite database with a version-specific schema; `fencepost backup`
         converts it to a portable file (`fencepost docs operate/backup`). It contains all schedule definitions in
         full. Requires a credential for all namespaces; otherwise returns 403.
@@ -4337,8 +4342,8 @@ paths:
     post:
       operationId: replace_voter
       summary: Admit a voter's replacement disk
-      description: Idempotent, even with a different key. Requires a credential for all namespaces; otherwise returns
-        403.
+      description: Repeating it is harmless, even with a different Idempotency-Key. Requires a credential for all
+        namespaces; otherwise returns 403.
       security:
       - bearer:
         - operator
@@ -5007,8 +5012,8 @@ components:
       name: min_version
       in: query
       required: false
-      description: The cluster version that the caller needs. A voter whose release does not support it responds
-        with 400 and does nothing.
+      description: Set it to the cluster version that introduced a feature on which your request relies. A voter
+        whose release is too old for that version then responds with 400 and does nothing.
       schema:
         type: integer
         minimum: 1
@@ -5043,7 +5048,8 @@ components:
         type: string
   headers:
     Fencepost-Stale:
-      description: The owner was unreachable. The response reflects this voter's state at the given log index.
+      description: The owner was unreachable, so this voter answered from its own data, which may be old. The value
+        is its log index.
       schema:
         type: integer
         minimum: 0
@@ -5052,17 +5058,17 @@ components:
       schema:
         type: string
     Fencepost-Relayed:
-      description: This voter forwarded a request that only the owner can answer; another address is faster.
+      description: This voter forwarded the request to the owner. Sending it to the owner directly is faster.
       schema:
         type: string
         enum:
         - 'true'
     Fencepost-Voter:
-      description: The voter that supplied the database.
+      description: The voter that supplied a backup.
       schema:
         type: string
     Repr-Digest:
-      description: '`sha-256=:BASE64:`, of the whole file (RFC 9530).'
+      description: A backup's checksum, as `sha-256=:BASE64:` (RFC 9530).
       schema:
         type: string
     Retry-After:
@@ -5085,7 +5091,7 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
     Unauthorized:
-      description: The bearer token is missing, invalid or repeated. The response does not reveal which.
+      description: The bearer token is missing, invalid or sent twice. The response does not reveal which.
       headers:
         WWW-Authenticate:
           $ref: '#/components/headers/WWW-Authenticate'
@@ -5145,7 +5151,7 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
     TooLarge:
-      description: The body exceeds the size limit or does not fit in one replicated command.
+      description: The body exceeds the size limit, or is too large to store as one change.
       headers:
         Fencepost-Relayed:
           $ref: '#/components/headers/Fencepost-Relayed'
@@ -5224,8 +5230,7 @@ components:
             $ref: '#/components/schemas/Problem'
   schemas:
     ActionForm:
-      description: A command that runs past work, with what to know before you run it. Every interface words it
-        through this class.
+      description: A suggested command that runs past work, with what to know before you run it.
       type: object
       required:
       - verb
@@ -5248,7 +5253,7 @@ components:
           - rerun
           - trigger
         caution:
-          description: the verdict and its evidence in words; null only if the command is safe to run.
+          description: why the command could repeat work, in words; null only if it is safe to run.
           type:
           - string
           - 'null'
@@ -5273,27 +5278,27 @@ components:
           - string
           - 'null'
         endpoint:
-          description: NAMESPACE/NAME, for the redelivery of all that it has not received.
+          description: NAMESPACE/NAME, if the command redelivers every webhook that this endpoint has not received.
           type:
           - string
           - 'null'
         include_skipped:
-          description: as in a backfill.
+          description: send this with the backfill request.
           type: boolean
         force:
-          description: as in a backfill.
+          description: send this with the backfill request.
           type: boolean
         current:
-          description: as in a rerun.
+          description: send this with the rerun request, to use the schedule's current definition.
           type: boolean
         mark:
-          description: the state for which it is offered; send it as the request's `mark`.
+          description: send it as the request's `mark`, so that the request is refused if the work has changed meanwhile.
           type: string
         command:
-          description: the command line, with the mark, so that it does nothing once the work has changed.
+          description: the CLI command. It includes the `mark`, so it does nothing once the work has changed.
           type: string
         reasons:
-          description: that evidence, as rows. Successful and unfinished runs come first.
+          description: the evidence behind `caution`, one row per fact. Successful and unfinished runs come first.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
@@ -5314,7 +5319,8 @@ components:
         role:
           type: string
         invitation:
-          description: hex SHA-256 of the single-use invitation secret.
+          description: hex SHA-256 of a secret that you generate. The new user or host redeems it once, at `POST
+            /v1/join`.
           type: string
           pattern: ^[0-9a-f]{64}$
         namespaces:
@@ -5332,7 +5338,8 @@ components:
             type: string
           default: null
         targets:
-          description: target patterns that it may schedule, such as `task:billing.*`; null for all.
+          description: patterns of the work that the credential may schedule, such as `task:billing.*`; null for
+            all.
           type:
           - array
           - 'null'
@@ -5374,12 +5381,13 @@ components:
           items:
             $ref: '#/components/schemas/AppliedSchedule'
         warnings:
-          description: the `cautions` as sentences, and other problems, such as targets that no worker can run.
+          description: problems in sentences, such as work that no worker can run. `cautions` has those that `strict`
+            refuses.
           type: array
           items:
             type: string
         deleted:
-          description: what was pruned.
+          description: the schedules and notification rules that `prune` deleted.
           type: array
           items:
             $ref: '#/components/schemas/PrunedSchedule'
@@ -5388,12 +5396,13 @@ components:
           items:
             $ref: '#/components/schemas/Caution'
         notes:
-          description: the required work that the pruning stops, in sentences. `strict` ignores them.
+          description: the required work that stops because of `prune`, in sentences. These do not fail a `strict`
+            apply.
           type: array
           items:
             type: string
         definition_notes:
-          description: likely mistakes in the definitions, in sentences. `strict` ignores these too.
+          description: likely mistakes in the definitions, in sentences. These do not fail a `strict` apply.
           type: array
           items:
             type: string
@@ -5451,8 +5460,8 @@ components:
           maxItems: 100
           default: []
         calendars:
-          description: date lists, copied into the schedules that exclude them; reapply a schedule to update its
-            copy.
+          description: lists of dates, copied into each schedule that excludes them; reapply a schedule to update
+            its copy.
           type: array
           items:
             $ref: '#/components/schemas/CalendarBody'
@@ -5467,17 +5476,18 @@ components:
             pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           maxItems: 1000
         withdrawn:
-          description: without `prune`, the NAMESPACE/NAME of schedules that the caller no longer declares and will
-            disable, as `dev` does. They are renamed and checked as if they were pruned, but are not deleted. If
-            it is present, even if empty, omitting another of the caller's schedules is a warning instead of a refusal.
+          description: without `prune`, the NAMESPACE/NAME of schedules that you no longer declare and are about
+            to pause, as `dev` does. The checks for renames and repeated work treat them as pruned, but they are
+            not deleted. If this field is present, even if empty, omitting another of your schedules gives a warning
+            instead of a refusal.
           type: array
           items:
             type: string
             pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?/[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           maxItems: 1100
         sources:
-          description: without `set`, the files and modules that own the definitions. Any other definition is edited
-            by name.
+          description: without `set`, the files and modules that declare the definitions. Any other keeps its stored
+            one.
           type: array
           items:
             $ref: '#/components/schemas/SourceBody'
@@ -5500,6 +5510,8 @@ components:
       - host
       properties:
         n:
+          description: the attempt's number. `epoch` identifies the cluster's owner at the time, and `incarnation`
+            the worker process.
           type: integer
         state:
           type: string
@@ -5510,7 +5522,8 @@ components:
         epoch:
           type: integer
         permit:
-          description: the fencing token, or null without a permit.
+          description: the attempt's fencing token, which rises with each attempt; null if it never got permission
+            to launch.
           type:
           - integer
           - 'null'
@@ -5532,7 +5545,7 @@ components:
           - integer
           - 'null'
         http_status:
-          description: response status of a delivery.
+          description: HTTP status of the response to a webhook.
           type:
           - integer
           - 'null'
@@ -5569,6 +5582,8 @@ components:
       - reports
       properties:
         n:
+          description: the attempt's number. `epoch` identifies the cluster's owner at the time, and `incarnation`
+            the worker process.
           type: integer
         state:
           type: string
@@ -5579,7 +5594,8 @@ components:
         epoch:
           type: integer
         permit:
-          description: the fencing token, or null without a permit.
+          description: the attempt's fencing token, which rises with each attempt; null if it never got permission
+            to launch.
           type:
           - integer
           - 'null'
@@ -5601,7 +5617,7 @@ components:
           - integer
           - 'null'
         http_status:
-          description: response status of a delivery.
+          description: HTTP status of the response to a webhook.
           type:
           - integer
           - 'null'
@@ -5617,16 +5633,17 @@ components:
           - string
           - 'null'
         unresolved:
-          description: it is Cancelling, and its worker is lost or cannot observe it.
+          description: the attempt is Cancelling, but its worker is lost or cannot see whether it has stopped.
           type: boolean
         released:
-          description: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
+          description: its outcome is unknown, but `on_unknown = "release"` keeps it from blocking its schedule
+            and pool.
           type: boolean
         claimed_at:
-          description: when it was bound to its worker.
+          description: when it was assigned to its worker.
           type: string
         admitted_at:
-          description: when its permit was committed.
+          description: when it got permission to launch.
           type:
           - string
           - 'null'
@@ -5634,10 +5651,11 @@ components:
           description: the end of its output, for work that did not succeed.
           type: string
         evidence:
-          description: reports that were recorded without changing its state.
+          description: what its worker reported without changing its state, as text.
           type: string
         row_revision:
-          description: revision that an attestation must match, which rejects attestations of stale data.
+          description: the version of this record. Send it with an attestation, which is refused if the record has
+            changed.
           type: integer
         reports:
           description: '`evidence` as codes and fields, oldest first.'
@@ -5645,8 +5663,8 @@ components:
           items:
             $ref: '#/components/schemas/Fact'
         retry_excluded:
-          description: present if its reason is `permanent` because `retry_on` does not list the failure, and not
-            because of a `PermanentError`. A task's own `idempotent=False` has the same effect.
+          description: present if it is not retried (reason `permanent`) because `retry_on` does not list its failure,
+            or its task declares `idempotent=False`. Absent after a `PermanentError`.
           type: boolean
         failure_kind:
           description: present if its work asked for a retry (`retry_requested`), or was stopped at a point that
@@ -5694,7 +5712,7 @@ components:
           minimum: 0
           maximum: 9007199254740992
         despite_evidence:
-          description: reason for overriding a last report that the work is still running.
+          description: if the worker last reported the work as running, why you know that it has stopped.
           type:
           - string
           - 'null'
@@ -5730,14 +5748,14 @@ components:
           maxLength: 1024
           minLength: 1
         attempts:
-          description: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host must
-            be out of contact. They are retired, unless the credential is limited to some namespaces.
+          description: the attempts to attest, as `GET /v1/unknown?host=…` listed them. Their worker processes must
+            be out of contact, and may then launch nothing more, unless your credential is limited to some namespaces.
           type: array
           items:
             $ref: '#/components/schemas/AttestedBody'
           maxItems: 1000
         despite_evidence:
-          description: reason for overriding a last report that some of the work is still running.
+          description: if a worker last reported some of the work as running, why you know that it has stopped.
           type:
           - string
           - 'null'
@@ -5746,8 +5764,8 @@ components:
           default: null
     AttestIncarnationBody:
       description: 'Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost
-        worker process. A credential that is limited to some namespaces covers only their attempts, and does not
-        retire the incarnation.'
+        worker process. That process may then launch nothing more. A credential that is limited to some namespaces
+        attests only their attempts, and does not bar the process.'
       type: object
       required:
       - worker
@@ -5786,7 +5804,7 @@ components:
             $ref: '#/components/schemas/AttestedBody'
           maxItems: 1000
         despite_evidence:
-          description: reason for overriding a last report that some of the work is still running.
+          description: if a worker last reported some of the work as running, why you know that it has stopped.
           type:
           - string
           - 'null'
@@ -5806,7 +5824,7 @@ components:
       additionalProperties: false
       properties:
         generation:
-          description: the one in which the attester checked. After another restore, the request is refused.
+          description: from `GET /v1/restored` when you checked. Each restore raises it, and an older one is refused.
           type: integer
           minimum: 1
           maximum: 9007199254740992
@@ -5823,7 +5841,8 @@ components:
           maxLength: 1024
           minLength: 1
         attempts:
-          description: as `GET /v1/unknown` listed them. One that is not `restored` is refused.
+          description: the attempts to attest, as `GET /v1/unknown` listed them. One whose `restored` is false is
+            refused.
           type: array
           items:
             $ref: '#/components/schemas/AttestedBody'
@@ -5853,7 +5872,7 @@ components:
           description: '`Pending` if the run is idempotent and will be retried.'
           type: string
         attesting_does_not:
-          description: caveats on the meaning of an attestation.
+          description: sentences to show the attester about what an attestation does not do.
           type: array
           items:
             type: string
@@ -5867,7 +5886,7 @@ components:
           items:
             $ref: '#/components/schemas/QueuedRuns'
         freed_pools:
-          description: the full pools with Pending runs in which it freed a slot.
+          description: the full pools in which the attestation freed a slot for waiting runs.
           type: array
           items:
             type: string
@@ -5901,11 +5920,11 @@ components:
           description: '`Pending` if the run is idempotent and will be retried.'
           type: string
         rerun_refusal:
-          description: present if the run is Quiesced, but a rerun without an override would be refused with this
+          description: present if the run has stopped (Quiesced), but a plain rerun would be refused with this error
             code.
           type: string
         action:
-          description: the rerun of a Quiesced run, with its caution; present unless that would be refused.
+          description: the suggested rerun of the stopped run, with any warning; absent if that rerun would be refused.
           $ref: '#/components/schemas/ActionForm'
         needs_single_rerun:
           description: present if a bulk rerun passes over the run, because it is not idempotent.
@@ -5942,6 +5961,7 @@ components:
       - run_id
       properties:
         count:
+          description: how many occurrences wait for a run of a schedule that this one runs after.
           type: integer
         has_more:
           description: the search stopped at a limit, so `count` is a lower bound.
@@ -5950,10 +5970,10 @@ components:
           description: when the latest of them was due.
           type: string
         upstream:
-          description: NAMESPACE/NAME of the schedule that the latest waits for.
+          description: NAMESPACE/NAME of the schedule that the latest of them waits for.
           type: string
         run_id:
-          description: that schedule's run.
+          description: the unfinished run of that schedule.
           type: string
     BackfillBody:
       description: Body of POST /v1/backfill.
@@ -5983,21 +6003,23 @@ components:
           type: boolean
           default: false
         include_skipped:
-          description: also run skipped occurrences that never launched; deliberate skips are left alone.
+          description: also run skipped occurrences that never launched, unless skipped on purpose, as by `exclude`.
           type: boolean
           default: false
         force:
-          description: also run occurrences that may already have run (pruned, restored, or served by an earlier
-            definition). It also runs those beyond `max_runs`. It overrides the holder of a period of `once` only
-            if `from` equals `to`.
+          description: 'also run occurrences that may have run: their records were deleted or lost in a restore,
+            or an earlier definition covered them. Also run those beyond `max_runs`. If `from` equals `to`, also
+            ignore the limit of `once` on its period.'
           type: boolean
           default: false
         succeeded:
-          description: like `force`, and even if a manual run did their work, or it succeeded in lost history.
+          description: like `force`, and even if a manual run did their work, or a restore lost the record of their
+            success.
           type: boolean
           default: false
         mark:
-          description: of the offered action. The request is refused with `outdated` if its work has changed since.
+          description: from the suggested action or preview. If the work has changed since, the request is refused
+            with `outdated`.
           type:
           - string
           - 'null'
@@ -6020,13 +6042,15 @@ components:
           items:
             type: string
         left:
+          description: the occurrences that would not run, each with the reason.
           type: array
           items:
             $ref: '#/components/schemas/LeftForm'
         before_creation:
-          description: how many of them predate the schedule.
+          description: how many of `creates` are from before the schedule existed.
           type: integer
         unresolved:
+          description: skipped occurrences that cannot be run, because their exact times are no longer known.
           type: array
           items:
             $ref: '#/components/schemas/UnresolvedForm'
@@ -6035,21 +6059,23 @@ components:
           items:
             type: string
         may_have_run:
-          description: how many of them need `force`, because they may already have run.
+          description: how many of `creates` need `force`, because they may already have run.
           type: integer
         mark:
-          description: for a backfill that relies on this response.
+          description: send it with the real backfill, which is then refused if the work has changed since this
+            preview.
           type: string
         reasons:
-          description: its evidence, as rows; omitted if there are none. The last of `warnings` has them in words.
+          description: the evidence that the work may have run; omitted if there is none. The last of `warnings`
+            has it in words.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
         awaits_run:
-          description: as in a run's details.
+          description: the ID of an unfinished run that may be doing the same work. Wait for its result first.
           type: string
         verdict:
-          description: as in a run's details; omitted if the range has nothing to examine.
+          description: '`never_launched`, `may_have_run` or `succeeded`; omitted if the range has nothing to examine.'
           type: string
     Backfilled:
       description: The created runs and the omitted occurrences.
@@ -6066,10 +6092,13 @@ components:
         schedule_id:
           type: string
         runs:
+          description: the IDs of the new runs. `before_creation` counts those for times before the schedule existed.
           type: array
           items:
             type: string
         left:
+          description: the occurrences that got no run, with reasons. `unresolved` has skipped ones whose exact
+            times are lost.
           type: array
           items:
             $ref: '#/components/schemas/LeftForm'
@@ -6084,6 +6113,7 @@ components:
           items:
             type: string
         may_have_run:
+          description: how many of the new runs needed `force`, because their work may already have run.
           type: integer
     BackupBody:
       description: Body of POST /v1/backup.
@@ -6122,8 +6152,8 @@ components:
       - command
       properties:
         why:
-          description: '`blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its target,
-            or the state of the schedule or cluster.'
+          description: '`blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its work,
+            `frozen` if the cluster is, or else the schedule''s state. A `shadow` schedule only records its times.'
           enum:
           - blocked
           - deleted
@@ -6137,7 +6167,7 @@ components:
           - string
           - 'null'
         says:
-          description: explanation, with the command that resolves the condition.
+          description: why the schedule cannot run, with the CLI command that fixes it.
           type: string
         summary:
           description: the explanation alone.
@@ -6246,11 +6276,11 @@ components:
           maxItems: 200
           default: []
         only_pending:
-          description: leave whatever is neither Scheduled nor Pending when its turn comes.
+          description: cancel only work that is still Scheduled or Pending, so that no running job is stopped.
           type: boolean
           default: false
         schedule:
-          description: as in a batch of reruns.
+          description: NAMESPACE/NAME of the schedule whose runs you selected; 404 if there is none, as in `RerunBatchBody`.
           type:
           - string
           - 'null'
@@ -6308,20 +6338,19 @@ components:
         schedule:
           type: string
         other:
-          description: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its
-            upstream; for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`,
-            the one whose due occurrences it leaves out; for a dependant's gap, a new upstream that replaces its
-            former one.
+          description: the schedule that `schedule` replaces or may copy. For `repeated_period` and `more_runs`,
+            it is the upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; for `frozen_upstream`,
+            the one whose due occurrences are left out; and if a dependant loses occurrences, its new upstream.
           type:
           - string
           - 'null'
         restraint:
-          description: 'what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.'
+          description: 'what kept `other` from running freely: `paused`, `held`, `max_runs` or `unfinished_run`.'
           type:
           - string
           - 'null'
         set:
-          description: the set whose schedule is overwritten.
+          description: the group of definitions (`apply --set`) whose schedule this apply overwrites.
           type:
           - string
           - 'null'
@@ -6336,8 +6365,8 @@ components:
           - string
           - 'null'
         start:
-          description: the first occurrence that repeats no local period; for `skipped_period`, the `start` or `origin`
-            that causes the gap, if one does.
+          description: the first new occurrence that does not repeat a day or other period. For `skipped_period`,
+            the `start` or `origin` setting that causes the gap, if one does.
           type:
           - string
           - 'null'
@@ -6347,12 +6376,12 @@ components:
           - string
           - 'null'
         last_missed:
-          description: the last one.
+          description: the last occurrence to backfill.
           type:
           - string
           - 'null'
         needs_force:
-          description: an earlier run may have done the work of those.
+          description: that backfill needs `force`, because an earlier run may have done its work.
           type: boolean
         skipped:
           description: for `repeated_period`, the schedules that are not idempotent, and will skip the repeat.
@@ -6360,11 +6389,11 @@ components:
           items:
             type: string
         last_skipped:
-          description: they skip the occurrences from `new_time` to this one.
+          description: the schedules in `skipped` skip the occurrences from `new_time` to this one.
           type: string
         dates:
-          description: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or
-            `FIRST..LAST`; for `repeated_period`, those of a period whose holder has yet to succeed.
+          description: local dates, as `FIRST` or `FIRST..LAST`. For `omitted_period`, those that get no run under
+            `once`; for `repeated_period`, those of a period whose one run has yet to succeed.
           type: string
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
@@ -6486,14 +6515,14 @@ components:
           - string
           - 'null'
         count:
-          description: the runs, jobs or schedules that it stands for, or 1.
+          description: the number of affected runs, jobs or schedules, or else 1.
           type: integer
         cause:
           type: string
         next_step:
           type: string
         is_symptom:
-          description: '`caused_by` is not null.'
+          description: another condition, named in `caused_by`, explains this one.
           type: boolean
         key:
           description: '`NAME/NAMESPACE/SUBJECT`, with empty parts for null. Schedules that call one task share
@@ -6505,7 +6534,7 @@ components:
           - string
           - 'null'
         is_pending:
-          description: it calls for no page yet, for example because the schedule's next run may succeed.
+          description: nobody is notified of it yet, for example because the schedule's next run may succeed.
           type: boolean
     ConsoleForm:
       description: A console that should serve applications, as the responding voter last found it.
@@ -6520,12 +6549,12 @@ components:
       - is_expiring
       properties:
         voter:
-          description: the first voter on its host.
+          description: the first voter on the console's host.
           type: string
         url:
           type: string
         uses_cluster_ca:
-          description: the voter issues its certificate, so a client needs only `url` and the status's `ca`.
+          description: its certificate is from the cluster's own CA, so a client must trust `ca` from `GET /v1/status`.
           type: boolean
         is_serving:
           description: null until it has been checked.
@@ -6565,19 +6594,20 @@ components:
           - string
           - 'null'
         resolution:
+          description: what a person decided about the work, and the worker's report that contradicts it.
           $ref: '#/components/schemas/ResolutionForm'
         task:
-          description: of a one-off job, or `endpoint:NAME`; null for a schedule.
+          description: the task of a one-off job, or `endpoint:NAME` for a webhook; null for a schedule.
           type:
           - string
           - 'null'
         run_id:
-          description: null for a range.
+          description: null for a range of skipped occurrences.
           type:
           - string
           - 'null'
         first:
-          description: the time of a range's first occurrence; null for a run. Likewise `last`.
+          description: the time of a range's first occurrence, and `last` that of its last; both null for a run.
           type:
           - string
           - 'null'
@@ -6636,7 +6666,8 @@ components:
           items:
             type: string
         targets:
-          description: target patterns that it may schedule, such as `task:billing.*`; null for all.
+          description: patterns of the work that the credential may schedule, such as `task:billing.*`; null for
+            all.
           type:
           - array
           - 'null'
@@ -6653,7 +6684,7 @@ components:
           - string
           - 'null'
         by:
-          description: principal that added it; null if it is defined in the configuration files.
+          description: who added it; null if it is defined in the configuration files.
           type:
           - string
           - 'null'
@@ -6663,7 +6694,7 @@ components:
           - string
           - 'null'
         older_until:
-          description: when the previous token expires; null if there is none.
+          description: after a rotation, when the previous token expires; null if there is none.
           type:
           - string
           - 'null'
@@ -6715,8 +6746,8 @@ components:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
     DecisionForm:
-      description: A run, or a range of skipped occurrences, that awaits a decision. With `brief`, `group` to `call`
-        are empty.
+      description: A run, or a range of skipped occurrences, that awaits a decision. `brief` empties the fields
+        `group` to `call`.
       type: object
       required:
       - cause
@@ -6748,7 +6779,7 @@ components:
         namespace:
           type: string
         schedule:
-          description: its name; null for a one-off job.
+          description: the schedule's name; null for a one-off job.
           type:
           - string
           - 'null'
@@ -6758,7 +6789,7 @@ components:
           - string
           - 'null'
         task:
-          description: null for other targets.
+          description: the Python task; null for other work.
           type:
           - string
           - 'null'
@@ -6768,7 +6799,7 @@ components:
           - string
           - 'null'
         run_id:
-          description: null for a range.
+          description: null for a range of skipped occurrences, of which there are `count`.
           type:
           - string
           - 'null'
@@ -6797,7 +6828,7 @@ components:
           items:
             type: string
         group:
-          description: an opaque key. One answer may cover several items only if they have the same one.
+          description: an opaque key. Apply one decision to several items only if they have the same key.
           type:
           - string
           - 'null'
@@ -6807,7 +6838,7 @@ components:
           items:
             type: string
         advice:
-          description: its cautions, and the commands that run and resolve it. It has these even if it is not required.
+          description: the commands that run or resolve the work, with any warnings, even if the work is not required.
           anyOf:
           - $ref: '#/components/schemas/OutstandingForm'
           - type: 'null'
@@ -6817,7 +6848,7 @@ components:
           - $ref: '#/components/schemas/ShowForm'
           - type: 'null'
         skip:
-          description: the listed part of a range; null for a run.
+          description: the skipped occurrences that this item covers; null for a run.
           anyOf:
           - $ref: '#/components/schemas/RangeForm'
           - type: 'null'
@@ -6827,8 +6858,8 @@ components:
           - $ref: '#/components/schemas/TaskTarget'
           - type: 'null'
         alike:
-          description: with `fold`, the further jobs for which it stands. Its `count` and its commands do not cover
-            them.
+          description: with `fold=true`, other jobs that ended in the same way. This item's `count` and commands
+            do not cover them.
           type: array
           items:
             $ref: '#/components/schemas/LikeJob'
@@ -6874,7 +6905,7 @@ components:
           - string
           - 'null'
         scheduled_for:
-          description: scheduled time, or trigger time of a manual run that names no period.
+          description: when it was due. For a manual run, when it was triggered, unless it named a period of `once`.
           type: string
         scheduled_until:
           type: 'null'
@@ -6898,7 +6929,7 @@ components:
           - string
           - 'null'
         next_try:
-          description: earliest time of the next request, while waiting; null if it is suspended, the endpoint is
+          description: earliest time of the next request, while waiting; null if `held` is true, the endpoint is
             disabled or the deadline comes first.
           type:
           - string
@@ -6907,7 +6938,7 @@ components:
           description: when retries stop.
           type: string
         held:
-          description: it waits until its schedule is enabled.
+          description: its schedule was paused with `hold`, so it waits until that is enabled.
           type: boolean
         resolution:
           description: present if a person has resolved it.
@@ -6924,10 +6955,11 @@ components:
           description: NAMESPACE/NAME.
           type: string
         starts:
-          description: it runs for the same occurrence; false if it does not because another schedule had its target.
+          description: the rerun's success starts this schedule too; false if another schedule may already have
+            done its work.
           type: boolean
         is_newer:
-          description: it was created after the occurrence, whose work may therefore have been done in another way.
+          description: it was created after the occurrence was due, so its work may have been done in another way.
           type: boolean
     DisableBody:
       description: Body of POST /v1/disable.
@@ -6944,7 +6976,7 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         until:
-          description: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
+          description: when to resume, in RFC 3339, UTC by default. Occurrences during the pause are not run afterwards.
           type:
           - string
           - 'null'
@@ -6955,7 +6987,8 @@ components:
           type: boolean
           default: false
         withdrawn:
-          description: its file or code no longer declares it, so the pause is not taken for a forgotten one.
+          description: you removed the schedule from its file or code, so the pause is not taken for a forgotten
+            one.
           type: boolean
           default: false
     Drained:
@@ -6977,7 +7010,7 @@ components:
         drained:
           type: boolean
         unchanged:
-          description: it was already in this state.
+          description: the worker was already in the requested state. A `drained` worker gets no new jobs.
           type: boolean
         open_attempts:
           description: its unfinished attempts.
@@ -7140,13 +7173,14 @@ components:
           - integer
           - 'null'
         under_way:
-          description: attempts in flight, limited by `places`.
+          description: requests in flight. `places` is the most that may be in flight at once.
           type: integer
         waiting:
           description: deliveries waiting for their next attempt.
           type: integer
         next_try:
-          description: earliest time of the next probe, while the circuit breaker is open.
+          description: while deliveries are held back after repeated failures, the earliest time of the next trial
+            request.
           type:
           - string
           - 'null'
@@ -7208,7 +7242,7 @@ components:
           - string
           - 'null'
         run_state:
-          description: the run's new state; null if unchanged.
+          description: the run's new state; null if unchanged. `from` and `to` are the states before and after `op`.
           type:
           - string
           - 'null'
@@ -7227,7 +7261,8 @@ components:
           - $ref: '#/components/schemas/Fact'
           - type: 'null'
         period:
-          description: for a trigger under `once`, the period that its run takes; absent also if the run was pruned.
+          description: for a trigger under `once`, the day or other period that its run counts for; absent if that
+            was pruned.
           type: string
     ExplainedForm:
       description: A planned or skipped occurrence, with the reason.
@@ -7240,24 +7275,26 @@ components:
       - because
       properties:
         at:
+          description: the scheduled time in UTC. `local` is the same time in the schedule's time zone.
           type: string
         local:
           type: string
         rule:
-          description: the special case that applies, if any. While new times wait for their cutover, it is `former_time`
-            for the occurrences before that, and `cutover` for the first one after it.
+          description: 'what affects it, if anything: `gap` or `fold` (a clock change), `excluded`, `shift` or `jitter`.
+            If an edit of the times has yet to take effect, the old times have `former_time`, and the first new
+            one has `cutover`.'
           type:
           - string
           - 'null'
         skipped:
-          description: '`dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held`,
-            `period_omitted` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits
-            and may run later.'
+          description: 'why it will not run, or null: `dst_gap` (a clock change), `excluded`, `no_business_day`,
+            `shift_removed`, `earlier_definition`, `period_held` (`once` allows no second run), `period_omitted`
+            or a `why` of `BlockedForm`. With `frozen` and `no_task` it waits and may run later.'
           type:
           - string
           - 'null'
         because:
-          description: explanation of the rule that applied; null if none did.
+          description: why it is skipped or moved, in words; null if no special case applies.
           type:
           - string
           - 'null'
@@ -7265,7 +7302,8 @@ components:
           description: start time including jitter, if the schedule has any.
           type: string
         shifted_to:
-          description: present if it is due at this time instead of `at`.
+          description: present if `shift` moves it to a business day, so that it is due at this time instead of
+            `at`.
           type: string
         shifted_local:
           description: the same time in the schedule's time zone.
@@ -7417,12 +7455,13 @@ components:
           - string
           - 'null'
         consumed:
-          description: the worker had consumed the launch permit.
+          description: the worker had used its permission to launch the attempt.
           type:
           - boolean
           - 'null'
         same_ledger:
-          description: present if another worker or incarnation reported; whether it has the attempt's ledger.
+          description: present if another worker process reported; whether it has the ledger file that records the
+            attempt.
           type:
           - boolean
           - 'null'
@@ -7437,7 +7476,7 @@ components:
           - integer
           - 'null'
         phase:
-          description: of the attempt in that poll; absent if the poll did not list it.
+          description: the attempt's progress according to that poll; absent if the poll did not list it.
           type:
           - string
           - 'null'
@@ -7554,10 +7593,10 @@ components:
         namespace:
           type: string
         work:
-          description: the task, or else the endpoint or schedule.
+          description: the task that fails on this worker, or else the endpoint or schedule.
           type: string
         failed:
-          description: the runs among a sample of recent failures.
+          description: how many of a sample of recent failures were runs of that work on this worker.
           type: integer
         run_id:
           description: the latest of them.
@@ -7658,6 +7697,7 @@ components:
           items:
             $ref: '#/components/schemas/AttestedAttempt'
         retired:
+          description: the host's worker processes that may now launch nothing more.
           type: array
           items:
             $ref: '#/components/schemas/RetiredIncarnation'
@@ -7668,7 +7708,7 @@ components:
           description: when the attestation was committed.
           type: string
         attesting_does_not:
-          description: caveats on the meaning of an attestation.
+          description: sentences to show the attester about what an attestation does not do.
           type: array
           items:
             type: string
@@ -7682,7 +7722,7 @@ components:
           items:
             $ref: '#/components/schemas/QueuedRuns'
         freed_pools:
-          description: the full pools with Pending runs in which it freed a slot.
+          description: the full pools in which the attestation freed a slot for waiting runs.
           type: array
           items:
             type: string
@@ -7708,7 +7748,7 @@ components:
           items:
             $ref: '#/components/schemas/AttestedAttempt'
         attesting_does_not:
-          description: caveats on the meaning of an attestation.
+          description: sentences to show the attester about what an attestation does not do.
           type: array
           items:
             type: string
@@ -7722,7 +7762,7 @@ components:
           items:
             $ref: '#/components/schemas/QueuedRuns'
         freed_pools:
-          description: the full pools with Pending runs in which it freed a slot.
+          description: the full pools in which the attestation freed a slot for waiting runs.
           type: array
           items:
             type: string
@@ -7802,21 +7842,22 @@ components:
           description: why its rerun or retry cannot start; omitted otherwise.
           type: string
         definition_changed:
-          description: present if its rerun keeps a definition that its schedule no longer has.
+          description: present if the schedule was edited, and the rerun still uses the old definition.
           type: boolean
         commands:
-          description: the backfills that run the dependants of a run that is resolved as done; omitted if there
-            are none.
+          description: if the run was resolved as done, the CLI backfills that run the schedules after it; omitted
+            if none.
           type: array
           items:
             type: string
         dependants:
-          description: the schedules that the success of its rerun concerns; omitted if there are none.
+          description: the schedules that run after it, and whether its rerun's success starts each; omitted if
+            none.
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
         actions:
-          description: '`commands` as fields, each with its caution.'
+          description: the same `commands` as fields, each with a warning if it could repeat work.
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
@@ -7853,7 +7894,8 @@ components:
             $ref: '#/components/schemas/SubmissionResult'
     JobBody:
       description: 'Body of POST /v1/jobs: one of `call` and `webhook`, and at most one of `at` and `delay_ms`.
-        The timestamp in the Idempotency-Key is the time of the first try, so retries must reuse the key.'
+        When you retry the request, reuse its Idempotency-Key, whose timestamp tells the cluster when you first
+        tried.'
       type: object
       required:
       - namespace
@@ -7885,7 +7927,7 @@ components:
           - 'null'
           default: null
         delay_ms:
-          description: time from the commit until the job is due.
+          description: the job is due this long after the cluster stores it.
           type:
           - integer
           - 'null'
@@ -7916,7 +7958,9 @@ components:
           type: integer
           default: 604800
         on_unknown:
-          description: as in a schedule; null for `hold`, or for `prove` if it is idempotent. Not valid for webhooks.
+          description: 'how long an Unknown job keeps its slot: until its result or an attestation (`hold`), also
+            until its host proves that it stopped (`prove`), or not at all (`release`). Null means `hold`, or `prove`
+            if it is idempotent. Not valid for webhooks.'
           anyOf:
           - enum:
             - hold
@@ -7980,13 +8024,15 @@ components:
           items:
             type: string
         maybe_delivered:
+          description: a webhook job has not succeeded, but its receiver may have accepted it.
           type: boolean
         required:
-          description: present, and false, if the submission is required but the job that already had its ID is
-            not.
+          description: present, and false, if you submitted the job as required, but a job with its ID exists and
+            is not.
           type: boolean
         idempotent:
-          description: present if the submission sets it, but the job that already had its ID has this other setting.
+          description: 'present if a job with this ID exists, and has another value than you submitted: the existing
+            value.'
           type:
           - boolean
           - 'null'
@@ -8004,7 +8050,7 @@ components:
           description: counting stopped at a limit, so there may be more.
           type: boolean
         hourly:
-          description: by the hour in which they finished, starting at `since`; empty for unfinished and resolved
+          description: the jobs that finished in each hour, from `TaskForm.since` on; empty for unfinished and resolved
             jobs.
           type: array
           items:
@@ -8094,14 +8140,14 @@ components:
           - boolean
           - 'null'
         reported_result:
-          description: '`succeeded` or `failed`, if a Cancelled or Quiesced job''s work reported a result; otherwise
-            null. Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          description: '`succeeded` or `failed`, if the job was cancelled or interrupted (Quiesced) but still reported
+            a result; otherwise null. After a reported success in any attempt, a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
         call:
           description: the task with its arguments. Null in lists, for a webhook, and for a credential that may
-            not read evidence.
+            not read arguments.
           anyOf:
           - $ref: '#/components/schemas/TaskTarget'
           - type: 'null'
@@ -8127,8 +8173,7 @@ components:
           description: present while the job is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
         idempotent:
-          description: present if the submission declared it. False once its task's own declaration has overruled
-            that.
+          description: present if the submission declared it. It becomes false if the task's code declares `idempotent=False`.
           type: boolean
         required_within_s:
           description: present if the submission set it.
@@ -8234,18 +8279,18 @@ components:
           description: counting stopped at `count`.
           type: boolean
         since:
-          description: when the first became late. `run_id` and `waits_for` describe that one.
+          description: when the first of these runs became late. `run_id` and `waits_for` describe that one.
           type: string
         latest:
-          description: when the last that was found did.
+          description: when the most recent of those counted became late.
           type: string
         run_id:
-          description: its run, or the upstream run that it waits for; null if there is neither.
+          description: the first late run, or the upstream run that it waits for; null if there is neither.
           type:
           - string
           - 'null'
         waits_for:
-          description: what holds it up, to follow the words "It waits for".
+          description: what holds it up, as a phrase that completes "It waits for".
           type: string
         upstream:
           description: the schedule of that upstream run.
@@ -8253,34 +8298,35 @@ components:
           - string
           - 'null'
         task:
-          description: of that run; null for other targets.
+          description: the Python task of `run_id`; null for other work.
           type:
           - string
           - 'null'
         pool:
-          description: of that run.
+          description: the pool of `run_id`.
           type:
           - string
           - 'null'
         state:
-          description: of that run, if the others that were examined have the same state and schedule; otherwise
-            null.
+          description: the state of `run_id`, if the others that were examined have the same state and schedule;
+            otherwise null.
           type:
           - string
           - 'null'
         worker:
-          description: of that run's last attempt.
+          description: the worker of the last attempt of `run_id`.
           type:
           - string
           - 'null'
         is_by_default:
-          description: they are one-off jobs that are required only by default.
+          description: they are one-off jobs that count as required without declaring `required`.
           type: boolean
         has_reminders:
-          description: false if the work is required only by default, and has no `once`.
+          description: an open alert is sent again daily; false if the work is required only by default, without
+            `once`.
           type: boolean
         job_id:
-          description: of `run_id`; null for a schedule.
+          description: the one-off job that `run_id` belongs to; null for a schedule.
           type:
           - string
           - 'null'
@@ -8329,13 +8375,13 @@ components:
           - string
           - 'null'
         never_launched:
-          description: the ledger of its lost worker shows that it never launched.
+          description: its worker was lost, but that worker's own records show that it never launched.
           type: boolean
         failed_later:
           description: its last attempt failed, after an earlier one was lost.
           type: boolean
         rerun_withdrawn:
-          description: its latest rerun was withdrawn before it started.
+          description: its latest rerun was dropped before it started, because new evidence showed a risk of a repeat.
           type: boolean
         is_under_review:
           description: it was attested in the last 15 minutes, so notifications wait for the attester.
@@ -8344,11 +8390,11 @@ components:
           description: a person has reported that some of its work was done.
           type: boolean
         is_outstanding:
-          description: its occurrence is outstanding.
+          description: it is required work that has neither succeeded nor been resolved.
           type: boolean
         blocked_group:
-          description: its group, if its outcome is unknown and no other work of the group can start until that
-            is confirmed.
+          description: its `group`, such as a customer, if no other work of that group can start while this run
+            is Unknown.
           type:
           - string
           - 'null'
@@ -8402,12 +8448,13 @@ components:
         task:
           type: string
         runs:
+          description: how many runs of the task wait for a thread or process that their finished function started.
           type: integer
         run_id:
-          description: the oldest.
+          description: the oldest of those runs.
           type: string
         says:
-          description: what that run waits for, and the fix; for callers who may read evidence, also the function's
+          description: what that run waits for, and the fix; for callers who may read job output, also the function's
             result.
           type: string
     LikeJob:
@@ -8429,15 +8476,15 @@ components:
           description: when it was due.
           type: string
         mark:
-          description: for its rerun. It changes whenever the job does.
+          description: send it with this job's rerun, which is then refused if the job has changed meanwhile.
           type: string
         arguments:
-          description: the first 300 characters of its task's arguments as JSON; null if the item has no `call`.
+          description: the first 300 characters of its arguments as JSON; null if its `DecisionForm` has no `call`.
           type:
           - string
           - 'null'
         has_other_errors:
-          description: its output differs from the item's, but only in what identifies the job.
+          description: its output differs from that of the `DecisionForm`, but only in what identifies the job.
           type: boolean
     ManualBody:
       description: Body of POST /v1/trigger.
@@ -8476,18 +8523,19 @@ components:
           maxProperties: 32
           default: {}
         force:
-          description: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
+          description: run even if `once`, the schedule's limit of one run per period, refuses it. This requires
+            `because`.
           type: boolean
           default: false
         period:
-          description: under `once`, the period whose work the run does, such as `2027-05`. Its job receives the
-            scheduled time of that period's occurrence.
+          description: if the schedule has `once`, the period whose work the run does, such as `2027-05`. Its job
+            receives the scheduled time of that period's occurrence.
           type:
           - string
           - 'null'
           default: null
         dry_run:
-          description: report what the schedule's `once` would make of the run, without starting it.
+          description: start nothing, and report which period of `once` the run would take, or why it would be refused.
           type: boolean
           default: false
     MatchForm:
@@ -8510,14 +8558,15 @@ components:
           - $ref: '#/components/schemas/RefusalForm'
           - type: 'null'
         definition_changed:
-          description: present if its rerun would keep a definition that its schedule no longer has.
+          description: present if the schedule was edited, and the rerun would still use the old definition.
           type: boolean
         delayed:
-          description: present if a cancellation matches a live or triggered run that queued behind a backfill or
+          description: for a cancellation, present if this on-time or manual run is queued behind a backfill or
             rerun.
           type: boolean
         dependants:
-          description: the schedules that the success of its rerun concerns; omitted if there are none.
+          description: the schedules that run after it, and whether its rerun's success starts each; omitted if
+            none.
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
@@ -8532,31 +8581,31 @@ components:
             it.
           type: string
         reasons:
-          description: the evidence that its rerun calls for caution; omitted if it has a refusal that `needs` would
-            not lift.
+          description: the evidence that a rerun could repeat work; omitted if the options in `needs` would not
+            lift `refusal`.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
         needs:
-          description: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection
-            has them.
+          description: the options (`may_have_run`, `permanent`) that a bulk rerun needs for this run, even if you
+            passed them.
           type: array
           items:
             type: string
         earlier_errors:
-          description: the other errors of the attempts that launched, oldest first; omitted if there are none.
+          description: the errors of its earlier attempts that differ from `error`, oldest first; omitted if none.
           type: array
           items:
             type: string
         cancelled:
-          description: present if it is to be rerun, but its latest request was a cancellation. It may have ended
-            in any state.
+          description: for a rerun, present if the last request for this run was to cancel it, whatever state it
+            ended in.
           type: boolean
         group:
           description: for a rerun or resolution, an opaque key that is equal for runs that failed in the same way.
           type: string
         verdict:
-          description: as in a run's details; omitted like `reasons`.
+          description: '`never_launched`, `may_have_run` or `succeeded`; omitted like `reasons`.'
           type: string
       required:
       - run
@@ -8584,17 +8633,17 @@ components:
           - string
           - 'null'
         unselected:
-          description: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters;
-            for `retry_now`, every run with a refusal. Do not send them.
+          description: 'runs that match the filters, but that you must not send in the batch: interrupted (Quiesced)
+            runs, if a rerun names no `state`, and for `retry_now`, every run with a refusal.'
           type: array
           items:
             $ref: '#/components/schemas/MatchForm'
         retry_after_s:
-          description: a match was restored from a backup, and its rerun is refused for this long, while workers
-            report.
+          description: after a restore, how much longer the rerun of a match is refused, so that workers can report.
           type: integer
         mark:
-          description: for a rerun that relies on this page and later ones.
+          description: send it with the rerun of this page and later ones, so that runs which have changed meanwhile
+            are refused.
           type: string
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
@@ -8822,7 +8871,7 @@ components:
           description: notifications waiting for an attempt.
           type: integer
         says:
-          description: why delivery is unconfirmed, with a suggested fix; null if all notifications arrived.
+          description: why notifications may not have arrived, with a suggested fix; null if all of them did.
           type:
           - string
           - 'null'
@@ -8846,15 +8895,15 @@ components:
         count:
           type: integer
         why:
-          description: their skip reason or, if they are left unchanged, the reason for that.
+          description: why these occurrences were skipped or, if the request left them unchanged, why it did.
           type: string
         run_id:
-          description: the run of an occurrence that is left because it has one.
+          description: if an occurrence was left unchanged because it has a run, that run.
           type:
           - string
           - 'null'
         replaces:
-          description: the outcome of the resolution that they had before.
+          description: '`done` or `not_needed`, if they had been resolved that way before this request.'
           type:
           - string
           - 'null'
@@ -8983,20 +9032,22 @@ components:
           - string
           - 'null'
         may_have_run:
-          description: this work, or other work that its command runs, was cut off, or another run may have done
-            it. It is false after an ordinary failure, which only `verdict` and the caution show.
+          description: this work, or other work that `action` starts, was cut off, or another run may have done
+            it. It is false after an ordinary failure, which may also have had an effect, so check `verdict` too.
           type: boolean
         note:
           description: what to know or do first, in full sentences, including the caution of `action`; may be empty.
           type: string
         resolve_command:
-          description: records that it was done; null while it cannot be resolved, or its upstream is running.
+          description: the CLI command that records it as done; null while it cannot be resolved, or its upstream
+            runs.
           type:
           - string
           - 'null'
         action:
-          description: the command that runs it, with its caution and mark; absent if it cannot run now, needs an
-            override or a choice between two definitions, or another item of the list has the same command.
+          description: the suggested command that runs it. Absent if it cannot run now, needs an override such as
+            `force`, needs your choice between an old and a new definition, or has the same command as another item
+            of the list.
           $ref: '#/components/schemas/ActionForm'
         reasons:
           description: the evidence for the verdict, as rows, also if there is no `action`.
@@ -9007,7 +9058,7 @@ components:
           description: the part of `note` that says why it cannot run, or what running it does.
           type: string
         params:
-          description: of a manual run, in lists; absent if the caller may not read its evidence.
+          description: in lists, the parameters of a manual run; absent if the caller may not read job output.
           type: object
           additionalProperties:
             anyOf:
@@ -9015,10 +9066,11 @@ components:
             - type: integer
             - type: boolean
         arguments:
-          description: if another run holds its period of `once`; absent if the caller may not read them.
+          description: its arguments, if another run has taken its period under `once`; absent if the caller may
+            not read them.
           type: string
         holder_arguments:
-          description: those of that run; absent also if it was pruned.
+          description: the arguments of that other run; absent also if it was pruned.
           type: string
         verdict:
           description: '`never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.'
@@ -9059,19 +9111,19 @@ components:
           - string
           - 'null'
         stage:
-          description: '`ended` if they wait for a person''s decision, `upstream` for the schedule that they run
-            after, `unknown` for an attestation, and `rerunning` for their own rerun or backfill.'
+          description: 'what these occurrences wait for: a person''s decision (`ended`), the schedule that they
+            run after (`upstream`), an attestation (`unknown`), or their own rerun or backfill (`rerunning`).'
           type: string
         count:
           type: integer
         latest:
-          description: the one that joined the group last, preferring the jobs that declare `required`.
+          description: the occurrence that joined the group last, preferring the jobs that declare `required`.
           $ref: '#/components/schemas/OutstandingForm'
         revision:
-          description: at which it did.
+          description: the audit log's revision at which `latest` joined the group.
           type: integer
         upstream:
-          description: for `upstream`, the schedule whose own problem keeps `latest` from running.
+          description: in the stage `upstream`, the schedule whose own problem keeps `latest` from running.
           type:
           - string
           - 'null'
@@ -9086,7 +9138,8 @@ components:
           - string
           - 'null'
         worker:
-          description: for `unknown`, the worker of `latest`, unless that was released.
+          description: in the stage `unknown`, the worker of `latest`; null if `on_unknown = "release"` has released
+            the run.
           type:
           - string
           - 'null'
@@ -9094,10 +9147,11 @@ components:
           description: a person attested `latest` a short while ago, so it does not page yet.
           type: boolean
         is_by_default:
-          description: they are one-off jobs that are required only by default.
+          description: they are one-off jobs that count as required without declaring `required`.
           type: boolean
         has_reminders:
-          description: false if the work is required only by default, and has no `once`.
+          description: an open alert is sent again daily; false if the work is required only by default, without
+            `once`.
           type: boolean
         since:
           description: when the first of them became outstanding; null if that is no longer on record.
@@ -9110,7 +9164,7 @@ components:
           - $ref: '#/components/schemas/LatestRunForm'
           - type: 'null'
     OwnerView:
-      description: One voter's view of who owns the checkpoint.
+      description: One voter's view of which voter is the owner.
       type: object
       required:
       - voter
@@ -9126,7 +9180,7 @@ components:
           - string
           - 'null'
         term:
-          description: the Raft term. A later owner has a higher one.
+          description: a number that rises with each election, so a later owner has a higher one.
           type: integer
     Param:
       description: A value that a manual trigger may set.
@@ -9212,7 +9266,7 @@ components:
         by:
           type: string
         because:
-          description: its stated reason; null if it had none, or the credential may not read evidence.
+          description: its stated reason; null if it had none, or the credential may not read job output.
           type:
           - string
           - 'null'
@@ -9232,11 +9286,12 @@ components:
         schedule_id:
           type: string
         since:
-          description: null if it was not recorded.
+          description: when the pause began; null if that was not recorded.
           type:
           - string
           - 'null'
         has_expect:
+          description: the schedule sets `expect`, the longest time that it may go without a success.
           type: boolean
         stops:
           description: the required schedules that the pause stops, which may include this one.
@@ -9244,7 +9299,7 @@ components:
           items:
             type: string
         is_required_by_default:
-          description: none of those declares `required`, and the pause has passed over an occurrence.
+          description: no schedule in `stops` declares `required`, and the pause has passed over an occurrence.
           type: boolean
     PerGroupBody:
       description: The limits that apply to each group of a pool.
@@ -9284,19 +9339,19 @@ components:
           items:
             $ref: '#/components/schemas/OccurrencesForm'
         commands:
-          description: the backfills that run the dependants of work that is done.
+          description: for work resolved as done, the CLI backfills that run the schedules which come after it.
           type: array
           items:
             type: string
         actions:
-          description: '`commands` as fields, each with its caution.'
+          description: the same `commands` as fields, each with a warning if it could repeat work.
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
         period:
           type: string
         warnings:
-          description: that a run has already succeeded in the period; omitted if there are none.
+          description: a warning if a run has already succeeded in the period; otherwise omitted.
           type: array
           items:
             type: string
@@ -9306,10 +9361,11 @@ components:
           items:
             type: string
         skips:
-          description: the time of its coming occurrence, which will be skipped; omitted if there is none.
+          description: the time of the period's coming occurrence, which will now be skipped; omitted if there is
+            none.
           type: string
         outstanding:
-          description: the time of its past occurrence, if that is outstanding after an undo; otherwise omitted.
+          description: after an `undo`, the time of the period's past occurrence, if that needs a decision again.
           type: string
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
@@ -9326,7 +9382,8 @@ components:
           - string
           - 'null'
         pool:
-          description: the pool that the slots are reserved for; null for shared slots.
+          description: the pool that the slots are reserved for; null for shared slots. Of `most` slots in all,
+            `taken` are in use.
           type:
           - string
           - 'null'
@@ -9343,17 +9400,20 @@ components:
       - rule
       properties:
         at:
+          description: the scheduled time in UTC. `local` is the same time in the schedule's time zone.
           type: string
         local:
           type: string
         rule:
-          description: the special case that applies, if any. While new times wait for their cutover, it is `former_time`
-            for the occurrences before that, and `cutover` for the first one after it.
+          description: 'what affects it, if anything: `gap` or `fold` (a clock change), `excluded`, `shift` or `jitter`.
+            If an edit of the times has yet to take effect, the old times have `former_time`, and the first new
+            one has `cutover`.'
           type:
           - string
           - 'null'
         shifted_to:
-          description: present if it is due at this time instead of `at`.
+          description: present if `shift` moves it to a business day, so that it is due at this time instead of
+            `at`.
           type: string
         shifted_local:
           description: the same time in the schedule's time zone.
@@ -9560,7 +9620,8 @@ components:
           items:
             type: string
         warnings:
-          description: the `cautions` as sentences, and other problems, such as targets that no worker can run.
+          description: problems in sentences, such as work that no worker can run. `cautions` has those that `strict`
+            refuses.
           type: array
           items:
             type: string
@@ -9610,7 +9671,7 @@ components:
         open_runs:
           type: integer
         pending_runs:
-          description: how many of `open_runs` wait for their first or next attempt.
+          description: how many of its unfinished runs (`open_runs`) wait for their first or next attempt.
           type: integer
         held:
           description: '`disable --hold` keeps its runs from starting.'
@@ -9706,7 +9767,7 @@ components:
         reason:
           type: string
         blocked_by:
-          description: the unfinished run that blocked them, if any.
+          description: the unfinished run because of which these occurrences were skipped, if any.
           type:
           - string
           - 'null'
@@ -9718,7 +9779,7 @@ components:
           description: present if a person has resolved them.
           $ref: '#/components/schemas/ResolutionForm'
         outstanding:
-          description: present while they are outstanding.
+          description: present while they are required work that has been neither run nor resolved.
           $ref: '#/components/schemas/OutstandingForm'
     RangePreview:
       description: The result of a dry run, which changes nothing.
@@ -9761,12 +9822,12 @@ components:
           items:
             $ref: '#/components/schemas/OccurrencesForm'
         commands:
-          description: the backfills that run the dependants of work that is done.
+          description: for work resolved as done, the CLI backfills that run the schedules which come after it.
           type: array
           items:
             type: string
         actions:
-          description: '`commands` as fields, each with its caution.'
+          description: the same `commands` as fields, each with a warning if it could repeat work.
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
@@ -9791,7 +9852,7 @@ components:
         code:
           type: string
         text:
-          description: the row in words, which may change; absent if it calls for no caution.
+          description: this piece of evidence in words, which may change; absent if it is no reason for a warning.
           type:
           - string
           - 'null'
@@ -9801,12 +9862,13 @@ components:
           - string
           - 'null'
         kind:
-          description: 'of that run: `manual`, `scheduled` or `overlapping`.'
+          description: 'the kind of that run: `manual`, `scheduled`, or `overlapping` (for another time, but running
+            meanwhile).'
           type:
           - string
           - 'null'
         state:
-          description: of that run.
+          description: the state of that run.
           type:
           - string
           - 'null'
@@ -9814,37 +9876,40 @@ components:
           description: a person resolved that run as done.
           type: boolean
         at:
-          description: when that run finished, or the time of the restore, backup, retiming or removal.
+          description: when that run finished, or the time of the restore, backup, change of the schedule's times,
+            or removal.
           type:
           - string
           - 'null'
         attempt:
-          description: the latest of the work's own attempts that ended in this way.
+          description: the number of the work's latest attempt that ended as `code` says.
           type:
           - integer
           - 'null'
         count:
-          description: the number of further runs or of attempts.
+          description: how many attempts, or runs besides those listed, this row stands for.
           type:
           - integer
           - 'null'
         succeeded:
-          description: how many of the further runs succeeded or are resolved as done.
+          description: how many of the runs in `count` succeeded or are resolved as done.
           type:
           - integer
           - 'null'
         keys:
-          description: the edited keys of the schedule file.
+          description: the settings of the schedule that were edited.
           type: array
           items:
             type: string
         dependants:
-          description: NAMESPACE/NAME of the schedules that it concerns, if the work's success would start them.
+          description: NAMESPACE/NAME of the schedules that this row is about, if the work's success would start
+            them.
           type: array
           items:
             type: string
         upstream:
-          description: NAMESPACE/NAME of the schedule that it concerns, if the command runs that upstream.
+          description: NAMESPACE/NAME of the upstream schedule that this row is about, if the suggested command
+            runs it.
           type:
           - string
           - 'null'
@@ -9863,7 +9928,7 @@ components:
       - run_id
       properties:
         id:
-          description: that of `once`.
+          description: the `id` in the schedule's `once`, which allows one run for each period.
           type: string
         per:
           enum:
@@ -9879,9 +9944,10 @@ components:
           description: its last local date.
           type: string
         state:
-          description: '`outstanding` if it has outstanding work. Otherwise `done` if the schedule''s work succeeded
-            or is resolved as done, and `open` if it is free or its holder is unfinished. `held` if its holder ended
-            in another way or ran other work, and `possibly_held` if it may have run without a record.'
+          description: '`outstanding` if the period''s work needs a decision. Otherwise `done` if it succeeded or
+            is resolved as done, and `open` if no run has taken the period or that run is unfinished. It is `held`
+            if that run ended in another way or ran other work, and `possibly_held` if it may have run without a
+            record.'
           enum:
           - done
           - held
@@ -9889,13 +9955,13 @@ components:
           - outstanding
           - possibly_held
         run_id:
-          description: its outstanding run, its holder, or a run that waits to launch; else null. The run may have
-            been pruned.
+          description: the period's run that is outstanding, has taken it or waits to launch; else null. It may
+            have been pruned.
           type:
           - string
           - 'null'
         can_trigger:
-          description: present if nothing holds it, and a trigger can name it.
+          description: present if the period is still free, and `POST /v1/trigger` accepts it as `period`.
           type: boolean
         is_resolved:
           description: present if a person has resolved the whole period.
@@ -9946,7 +10012,8 @@ components:
           pattern: ^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$
           default: null
         mark:
-          description: as in a rerun; requires `run_id`.
+          description: from the suggested action; the request is refused if the delivery has changed since. Requires
+            `run_id`.
           type:
           - string
           - 'null'
@@ -9972,11 +10039,11 @@ components:
           items:
             $ref: '#/components/schemas/NotSent'
         more_from:
-          description: if the request limit was reached, the `since` for the next request.
+          description: if more deliveries remain than one request sends, the `since` for the next request.
           type: string
         cursor:
-          description: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it
-            is exact.
+          description: if more remain, the `after` for the next request. Unlike `more_from`, it resumes at the exact
+            delivery.
           type: string
         resolved:
           description: how many of an endpoint's deliveries were passed over because a person has resolved them.
@@ -10008,18 +10075,20 @@ components:
           description: total number of deliveries.
           type: integer
         more_from:
-          description: if the request limit was reached, the `since` for the next request; otherwise null.
+          description: if more deliveries remain than one request sends, the `since` for the next request; otherwise
+            null.
           type:
           - string
           - 'null'
         cursor:
-          description: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it
-            is exact.
+          description: if more remain, the `after` for the next request. Unlike `more_from`, it resumes at the exact
+            delivery.
           type:
           - string
           - 'null'
         unclear:
-          description: missed ranges that are omitted because they do not match the schedule's current definition.
+          description: missed occurrences that would not be sent, because they do not match the schedule's current
+            definition.
           type: array
           items:
             $ref: '#/components/schemas/MissedRangeForm'
@@ -10130,7 +10199,8 @@ components:
           type: boolean
           default: false
         force:
-          description: also rerun runs whose result was restored from a backup.
+          description: also rerun runs whose result was restored from a backup, and which may have been rerun since
+            that backup.
           type: boolean
           default: false
         permanent:
@@ -10138,7 +10208,7 @@ components:
           type: boolean
           default: false
         timeout_ms:
-          description: as in a single rerun.
+          description: a new timeout for each later attempt of these runs.
           type:
           - integer
           - 'null'
@@ -10146,12 +10216,13 @@ components:
           maximum: 2147483647
           default: null
         current:
-          description: as in a single rerun.
+          description: give each run its schedule's current definition, in place of the one that it was created
+            with.
           type: boolean
           default: false
         schedule:
-          description: NAMESPACE/NAME that the selection names. If there is none, the request is refused with 404.
-            Unless the action has begun under this key, that refusal is stored for all of its batches.
+          description: NAMESPACE/NAME of the schedule whose runs you selected. If it does not exist, the batch gets
+            404. Unless an earlier batch was accepted, so do all later ones with this Idempotency-Key.
           type:
           - string
           - 'null'
@@ -10161,7 +10232,8 @@ components:
           type: boolean
           default: false
         mark:
-          description: as in a single rerun, for each run. The reruns under this key do not outdate it.
+          description: from `GET /v1/matches`. A run that has changed since, except under this Idempotency-Key,
+            is refused.
           type:
           - string
           - 'null'
@@ -10180,7 +10252,7 @@ components:
           minLength: 1
         succeeded:
           description: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
-            It also overrides `resolved_done`, `partly_done` and `repeats_manual_run`.
+            It also lifts the refusals with the codes `resolved_done`, `partly_done` and `repeats_manual_run`.
           type: boolean
           default: false
         despite_evidence:
@@ -10209,7 +10281,8 @@ components:
           type: boolean
           default: false
         mark:
-          description: of the offered action. The request is refused with `outdated` if its work has changed since.
+          description: from the suggested action or preview. If the work has changed since, the request is refused
+            with `outdated`.
           type:
           - string
           - 'null'
@@ -10239,7 +10312,7 @@ components:
           - 'null'
           default: null
         delay_ms:
-          description: time from the commit until the job is due.
+          description: the job is due this long after the cluster stores the change.
           type:
           - integer
           - 'null'
@@ -10259,19 +10332,18 @@ components:
           description: '`done` or `not_needed`.'
           type: string
         by:
-          description: the name of the credential that decided, or `run ID` if that run's success settled it under
-            `once`.
+          description: the credential that decided, or `run ID` if that run succeeded for the same period of `once`.
           type: string
         at:
           type: string
         because:
-          description: the stated reason; null if the caller may not read evidence.
+          description: the stated reason; null if the caller may not read job output.
           type:
           - string
           - 'null'
         contradiction:
-          description: 'what a worker reported afterwards against the outcome: `succeeded`, `failed`, `not_started`
-            or `alive`. Null if nothing contradicts it.'
+          description: 'set if a worker later reported something that contradicts `outcome`: `succeeded`, `failed`,
+            `not_started` or `alive`. Otherwise null.'
           type:
           - string
           - 'null'
@@ -10292,13 +10364,13 @@ components:
             minLength: 1
           maxItems: 200
         outcome:
-          description: as for a single run.
+          description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.'
           enum:
           - done
           - not_needed
           - undo
         schedule:
-          description: as in a batch of reruns.
+          description: NAMESPACE/NAME of the schedule whose runs you selected; 404 if there is none, as in `RerunBatchBody`.
           type:
           - string
           - 'null'
@@ -10343,7 +10415,7 @@ components:
           description: a period of the schedule's `once`, such as `2027-05`.
           type: string
         outcome:
-          description: as for a single run.
+          description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.'
           enum:
           - done
           - not_needed
@@ -10373,7 +10445,7 @@ components:
           description: end of the range, inclusive; written like `from`. Today's date ends now.
           type: string
         outcome:
-          description: as for a single run.
+          description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.'
           enum:
           - done
           - not_needed
@@ -10411,12 +10483,12 @@ components:
           - $ref: '#/components/schemas/ResolutionForm'
           - type: 'null'
         commands:
-          description: the backfills that run the dependants of work that is done.
+          description: for work resolved as done, the CLI backfills that run the schedules which come after it.
           type: array
           items:
             type: string
         actions:
-          description: '`commands` as fields, each with its caution.'
+          description: the same `commands` as fields, each with a warning if it could repeat work.
           type: array
           items:
             $ref: '#/components/schemas/ActionForm'
@@ -10435,7 +10507,7 @@ components:
         summary:
           $ref: '#/components/schemas/RestoredForm'
         generation:
-          description: with `revision`, the state that this response describes.
+          description: a number that each restore raises. With `revision`, it identifies the state described here.
           type: integer
         revision:
           type: integer
@@ -10445,12 +10517,13 @@ components:
           items:
             type: string
         undecided:
-          description: the first 100 of those that `summary` counts.
+          description: the first 100 attested runs that a person must resolve or rerun one by one.
           type: array
           items:
             $ref: '#/components/schemas/UndecidedRun'
         mark:
-          description: for the rerun of one of those.
+          description: send it with the rerun of an `undecided` run, which is then refused if the run has changed
+            meanwhile.
           type:
           - string
           - 'null'
@@ -10471,10 +10544,10 @@ components:
       - reasons
       properties:
         unattested:
-          description: how many await an attestation.
+          description: how many runs that a restore left without a result still await an attestation.
           type: integer
         rerunnable:
-          description: how many `command` selects.
+          description: how many attested runs `command` would rerun.
           type: integer
         undecided:
           description: how many others are attested. A person must resolve or rerun each.
@@ -10483,12 +10556,12 @@ components:
           description: what a person must read before `command`. It includes the backup's age.
           type: string
         command:
-          description: the rerun, with its mark; null if it would select nothing.
+          description: the CLI command that reruns them in bulk; null if it would select nothing.
           type:
           - string
           - 'null'
         reasons:
-          description: '`caution` as rows.'
+          description: the evidence behind `caution`, one row per fact.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
@@ -10497,10 +10570,10 @@ components:
       type: object
       properties:
         value:
-          description: any JSON value; null if there is a `problem`.
+          description: the task's return value as JSON; null if there is a `problem`.
         type:
-          description: the member of the task's return annotation that the value has, such as `Cart`; null without
-            an annotation.
+          description: which type in the task's return annotation the value has, such as `Cart` of `Cart | int`;
+            null without one.
           type:
           - string
           - 'null'
@@ -10590,7 +10663,7 @@ components:
             minLength: 1
           maxItems: 200
         schedule:
-          description: as in a batch of reruns.
+          description: NAMESPACE/NAME of the schedule whose runs you selected; 404 if there is none, as in `RerunBatchBody`.
           type:
           - string
           - 'null'
@@ -10637,6 +10710,7 @@ components:
           - string
           - 'null'
         count:
+          description: how many runs are being retried after an error.
           type: integer
         has_more:
           description: counting stopped at `count`.
@@ -10699,7 +10773,8 @@ components:
         credential:
           type: string
         had_older:
-          description: whether a previous token existed; present only if `older` was requested.
+          description: 'present if the request set `older` to revoke only the token from before a rotation: whether
+            one existed.'
           type: boolean
         open_attempts:
           description: the worker's unfinished attempts; null for other roles.
@@ -10729,13 +10804,13 @@ components:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
         before:
-          description: cluster time before this request.
+          description: the time that schedules followed before this request moved it back.
           type: string
         now:
-          description: cluster time after it.
+          description: the time that schedules follow after this request.
           type: string
         finished:
-          description: false while schedules remain; then repeat the request with a new Idempotency-Key.
+          description: false while more schedules must be moved back; then repeat the request with a new Idempotency-Key.
           type: boolean
         notes:
           description: the required work that will not run at some future times, in sentences.
@@ -10851,7 +10926,7 @@ components:
           - number
           - 'null'
         beside:
-          description: it runs concurrently, without taking the schedule's overlap slot.
+          description: it may run alongside the schedule's other runs, and does not block them.
           type: boolean
         pool:
           description: worker pool.
@@ -10860,7 +10935,7 @@ components:
           description: present if it belongs to a group.
           type: string
         endpoint:
-          description: destination of a delivery; null for other runs.
+          description: destination of a webhook; null for other runs.
           type:
           - string
           - 'null'
@@ -10870,8 +10945,8 @@ components:
           - boolean
           - 'null'
         reported_result:
-          description: '`succeeded` or `failed`, if a Cancelled or Quiesced run''s work reported a result; otherwise
-            null. Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          description: '`succeeded` or `failed`, if the run was cancelled or interrupted (Quiesced) but still reported
+            a result; otherwise null. After a reported success in any attempt, a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
@@ -10882,7 +10957,8 @@ components:
           description: present in lists and details while it is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
         period:
-          description: present if `once` applies to it, and its local date is known.
+          description: the day or other period that the run counts for under `once`; present if its local date is
+            known.
           $ref: '#/components/schemas/RunPeriodForm'
         attempts:
           type: array
@@ -10910,7 +10986,8 @@ components:
           items:
             type: string
         dependants:
-          description: the schedules that the success of a rerun concerns; omitted if there are none.
+          description: the schedules that run after it, and whether a rerun's success starts each; omitted if there
+            are none.
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
@@ -10924,7 +11001,7 @@ components:
       - last
       properties:
         id:
-          description: that of `once`.
+          description: the `id` in the schedule's `once`, which allows one run for each period.
           type: string
         per:
           enum:
@@ -10940,8 +11017,8 @@ components:
           description: its last local date.
           type: string
         verdict:
-          description: present if the run is skipped for its period. It is `settled` if a matching run has done
-            its work, `waiting` while that run is unfinished, `covered` if that run is outstanding in its place,
+          description: present if `once` skipped this run. It is `settled` if a matching run has done the period's
+            work, `waiting` while that run is unfinished, `covered` if that run needs a decision in this one's place,
             and otherwise `outstanding`.
           enum:
           - covered
@@ -10949,13 +11026,14 @@ components:
           - settled
           - waiting
         held_by:
-          description: present if the verdict rests on a run, which may have been pruned.
+          description: the other run on which `verdict` rests, if any. It may have been pruned.
           type: string
         summary:
-          description: 'present in details: who holds the period, and what that means for this run.'
+          description: 'only in `ShowForm`: what has taken the period, and what that means for this run.'
           type: string
         is_blocked:
-          description: present in details if the run would get no permit, so that a rerun would only be skipped.
+          description: 'only in `ShowForm`: present if `once` would not let this run launch, so a rerun would be
+            skipped.'
           type: boolean
     ScheduleBody:
       description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly
@@ -11226,7 +11304,7 @@ components:
           description: it was already deleted.
           type: boolean
         pending_runs:
-          description: how many of `open_runs` wait for their first or next attempt.
+          description: how many of its unfinished runs (`open_runs`) wait for their first or next attempt.
           type: integer
         notes:
           description: the required work that this stops, in sentences.
@@ -11443,7 +11521,7 @@ components:
         enabled:
           type: boolean
         anchor:
-          description: start time of the interval.
+          description: the time from which the intervals of `every_s` are counted.
           type:
           - string
           - 'null'
@@ -11503,7 +11581,7 @@ components:
           description: 'present beside `periods` if a later period has an occurrence: the first such period.'
           $ref: '#/components/schemas/RecentPeriodForm'
         planned_until:
-          description: 'watermark: every occurrence up to this time was recorded as a run or a skip.'
+          description: every occurrence up to this time has been recorded, as a run or as skipped.
           type: string
         pruned_until:
           description: runs and skips up to this time may have been pruned.
@@ -11511,7 +11589,7 @@ components:
           - string
           - 'null'
         slot_run_id:
-          description: the run that owns the overlap slot.
+          description: the unfinished run that a new occurrence would overlap, if any.
           type:
           - string
           - 'null'
@@ -11550,24 +11628,25 @@ components:
           - code
           - file
         source_name:
-          description: the file or module that it belongs to, if it has no set.
+          description: the file or module that declares it, unless it was applied with `--set`.
           type: string
         set:
-          description: the name of its set, if it has one.
+          description: the group name that it was applied under with `--set`, if any.
           type: string
         required_by_default:
           description: present if it is required without declaring that.
           type: boolean
         default_window:
-          description: present if it sets no catch-up window, so that `catch_up.window_s` is only the default hour.
-            Under `hour_unless_queued`, a wait behind Active runs does not count. Under `next_occurrence`, a run
-            may also start until the next one is due.
+          description: present if it sets no `catch_up.window_s`, so that a run may start an hour late. Under `hour_unless_queued`,
+            a wait behind Active runs does not count. Under `next_occurrence`, a run may also start until the next
+            one is due.
           enum:
           - hour
           - hour_unless_queued
           - next_occurrence
         cutover:
-          description: present while its new times wait, because they would add a run to a period or take one away.
+          description: present while an edit of its times is postponed, so that no day or other period gains or
+            loses a run.
           $ref: '#/components/schemas/CutoverForm'
     ScheduleName:
       description: Identifies a schedule or endpoint. Body of POST /v1/delete.
@@ -11608,18 +11687,18 @@ components:
         until:
           type: string
         pending_runs:
-          description: how many of `open_runs` wait for their first or next attempt.
+          description: how many of its unfinished runs (`open_runs`) wait for their first or next attempt.
           type: integer
         held:
           description: none of its runs starts until it is enabled.
           type: boolean
         skipped:
-          description: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted
-            if none.
+          description: if it runs after another schedule, any occurrences that the pause left out. A plain backfill
+            runs them.
           $ref: '#/components/schemas/SkippedMeanwhile'
         notes:
-          description: the pause that this replaces, and the required work that it stops or has left outstanding,
-            in sentences.
+          description: sentences on any earlier pause that this replaces, and the required work that it stops or
+            left outstanding.
           type: array
           items:
             type: string
@@ -11629,8 +11708,8 @@ components:
           items:
             type: string
         replaced_until:
-          description: the end that the pause had before, or null if it had none; omitted unless this changed that
-            end.
+          description: 'present if this request changed the end of an existing pause: the earlier end, or null for
+            none.'
           type:
           - string
           - 'null'
@@ -11656,7 +11735,7 @@ components:
       additionalProperties: false
       properties:
         classes:
-          description: for each class of model, the JSON text of its defaults by field.
+          description: for each Pydantic model class in a task's argument, the JSON text of its defaults by field.
           type: array
           items:
             type: object
@@ -11769,7 +11848,7 @@ components:
           - number
           - 'null'
         beside:
-          description: it runs concurrently, without taking the schedule's overlap slot.
+          description: it may run alongside the schedule's other runs, and does not block them.
           type: boolean
         pool:
           description: worker pool.
@@ -11778,7 +11857,7 @@ components:
           description: present if it belongs to a group.
           type: string
         endpoint:
-          description: destination of a delivery; null for other runs.
+          description: destination of a webhook; null for other runs.
           type:
           - string
           - 'null'
@@ -11788,8 +11867,8 @@ components:
           - boolean
           - 'null'
         reported_result:
-          description: '`succeeded` or `failed`, if a Cancelled or Quiesced run''s work reported a result; otherwise
-            null. Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          description: '`succeeded` or `failed`, if the run was cancelled or interrupted (Quiesced) but still reported
+            a result; otherwise null. After a reported success in any attempt, a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
@@ -11800,10 +11879,11 @@ components:
           description: present in lists and details while it is outstanding.
           $ref: '#/components/schemas/OutstandingForm'
         period:
-          description: present if `once` applies to it, and its local date is known.
+          description: the day or other period that the run counts for under `once`; present if its local date is
+            known.
           $ref: '#/components/schemas/RunPeriodForm'
         not_before:
-          description: earliest time of a claim.
+          description: the earliest time at which a worker can be given the run.
           type: string
         attempts_allowed:
           description: maximum number of launches; null for no limit.
@@ -11811,7 +11891,7 @@ components:
           - integer
           - 'null'
         retry:
-          description: the retry policy frozen into the run.
+          description: the retry policy that the run keeps, even if its schedule is edited.
           $ref: '#/components/schemas/RetryBody'
         holds_slot:
           type: boolean
@@ -11854,7 +11934,8 @@ components:
           description: present if the last attempt awaits an attestation, but its own process is known to be dead.
           type: boolean
         uncertainty_summary:
-          description: '`uncertainty` without the check to make before an attestation; omitted if that is empty.'
+          description: '`uncertainty` without the advice on what to check before you attest; omitted if that is
+            empty.'
           type: array
           items:
             type: string
@@ -11873,11 +11954,11 @@ components:
             is resolved as done, so that a rerun needs `succeeded`.
           type: boolean
         repeats:
-          description: present if a rerun needs `succeeded`, because it would repeat work that is `partly_done`,
-            that a `manual_run` has done or is doing, or that of a `dependant`'s manual run.
+          description: 'present if a rerun needs `succeeded`, with the reason: the work is `partly_done`, a `manual_run`
+            has done or is doing it, or it would repeat a `dependant`''s manual run.'
           type: string
         has_older_events:
-          description: present if there are more, which GET /v1/events lists.
+          description: present if `events` is incomplete. `GET /v1/events` lists them all.
           type: boolean
         queued:
           description: present if it is Unknown or Cancelling, and runs wait for it.
@@ -11893,7 +11974,8 @@ components:
             changed since.
           type: boolean
         dependants:
-          description: the schedules that a successful rerun would concern; omitted if there are none.
+          description: the schedules that run after it, and whether a rerun's success starts each; omitted if there
+            are none.
           type: array
           items:
             $ref: '#/components/schemas/DependantForm'
@@ -11910,16 +11992,17 @@ components:
           description: present if it ended without success, and running it again may repeat an effect.
           type: string
         mark:
-          description: for a rerun or redelivery that relies on this response; present if it has finished.
+          description: present if it has finished. Send it with a rerun or redelivery, which is then refused if
+            the run has changed.
           type: string
         reasons:
-          description: the evidence for the verdict, as rows; omitted if there are none.
+          description: the evidence for `verdict`, one row per fact; omitted if there is none.
           type: array
           items:
             $ref: '#/components/schemas/ReasonForm'
         awaits_run:
-          description: present while that run is unfinished, and has the parameters of this work or of a dependant
-            that its success starts. Its effects may not show yet, so wait for its result before a rerun.
+          description: the ID of an unfinished run with the same parameters as this work, or as a dependant that
+            this work starts. Its effects may not show yet, so wait for its result before a rerun.
           type: string
         verdict:
           description: 'present if it has finished: `never_launched`, `may_have_run` or `succeeded`.'
@@ -11966,8 +12049,8 @@ components:
           maxLength: 255
           minLength: 1
         definitions:
-          description: the NAMESPACE/NAME of the schedules and notification rules that it declares. By default,
-            all those that no other source lists.
+          description: the NAMESPACE/NAME of the schedules and notification rules that this file or module declares.
+            By default, all those in the request that no other source lists.
           type: array
           items:
             type: string
@@ -11985,13 +12068,14 @@ components:
           description: start of the bucket.
           type: string
         states:
-          description: its retained occurrences, per run state; omits empty states and intentional skips.
+          description: the number of stored occurrences in each run state. Those that were skipped on purpose are
+            not counted.
           type: object
           additionalProperties:
             type: integer
         capped:
-          description: the states whose count is a lower bound. With `by_failure`, also `retried` if those counts
-            are.
+          description: the states whose count stopped at a limit. With `by_failure`, it includes `retried` if those
+            counts did.
           type: array
           items:
             type: string
@@ -12007,8 +12091,8 @@ components:
           additionalProperties:
             type: integer
         may_be_pruned:
-          description: with `by_failure`, whether the bucket is past the retention of a schedule, or of a task's
-            recent job.
+          description: with `by_failure`, the counts may be too low, because retention may have deleted runs of
+            this age.
           type: boolean
     StatusForm:
       description: Cluster status as seen by the responding voter.
@@ -12124,68 +12208,71 @@ components:
           items:
             $ref: '#/components/schemas/WorkerForm'
         unheard:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: workers that have not contacted this owner (see `WorkersForm`); null unless this voter is
+            the owner.
           type:
           - array
           - 'null'
           items:
             type: string
         refused:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: why each refused worker credential is refused; null unless this voter is the owner.
           type:
           - object
           - 'null'
           additionalProperties:
             type: string
         uncalled:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: schedules and jobs whose task no worker can run; null unless this voter is the owner.
           type:
           - array
           - 'null'
           items:
             $ref: '#/components/schemas/UncalledForm'
         overloaded:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: namespaces with more work than can start, and since when; null unless this voter is the owner.
           type:
           - object
           - 'null'
           additionalProperties:
             type: string
         stranded:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: work that cannot start, or has waited long; null unless this voter is the owner.
           type:
           - array
           - 'null'
           items:
             $ref: '#/components/schemas/StrandedForm'
         missing:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: those of `unheard` that were out of contact long before; null unless this voter is the owner.
           type:
           - array
           - 'null'
           items:
             type: string
         survey:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: the longest wait in each pool, and calendars that end soon; null unless this voter is the
+            owner.
           anyOf:
           - $ref: '#/components/schemas/SurveyForm'
           - type: 'null'
         untracked_pods:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: job pods whose attempt is not on record; null unless this voter is the owner.
           type:
           - array
           - 'null'
           items:
             $ref: '#/components/schemas/UntrackedPodForm'
         unapplied:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: schedules that workers' code declares, but nobody applied; null unless this voter is the
+            owner.
           type:
           - array
           - 'null'
           items:
             $ref: '#/components/schemas/UnappliedForm'
         refused_definitions:
-          description: see `WorkersForm`; empty unless this voter is the owner.
+          description: files or modules that `fencepost up` could not apply; empty unless this voter is the owner.
           type: array
           items:
             type: string
@@ -12217,7 +12304,7 @@ components:
           - string
           - 'null'
         now:
-          description: timestamp of the latest command; never decreases.
+          description: the time of the cluster's latest stored change; never decreases.
           type: string
         tzdata:
           description: version of this voter's time zone database.
@@ -12233,7 +12320,7 @@ components:
           - $ref: '#/components/schemas/RollbackForm'
           - type: 'null'
         rollback_reports:
-          description: see `WorkersForm`; null unless this voter is the owner.
+          description: workers that report that the voters lost history; null unless this voter is the owner.
           type:
           - array
           - 'null'
@@ -12320,13 +12407,13 @@ components:
           items:
             $ref: '#/components/schemas/TaskHelpersForm'
         unsuccessful_jobs:
-          description: of the first tasks, beginning with those that page.
+          description: one-off jobs that did not succeed in the last 24 hours, by task; tasks that page come first.
           type: array
           items:
             $ref: '#/components/schemas/UnsuccessfulJobsForm'
         unlisted_jobs:
-          description: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding. `truncated`
-            has `mass_failures` if it leaves out one of those.
+          description: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding. If
+            it leaves out a task that fails enough to page, `truncated` includes `mass_failures`.
           type: integer
         retrying:
           description: work that is being retried after an error; long lists are truncated.
@@ -12434,21 +12521,22 @@ components:
         namespace:
           type: string
         cause:
-          description: no worker serves the `pool` or target `kind`, has the `task`, accepts the `arguments`, allows
-            the `user` or has a recent enough `version`; all that do are `drained`; attempts keep failing as `not_started`;
-            or runs have waited a minute for free `slots`. Later releases may add causes.
+          description: why the work cannot start. No worker serves its `pool` or `kind`, has its `task`, accepts
+            its `arguments`, allows its `user` or has a recent enough `version`; all that do are `drained`; attempts
+            keep failing as `not_started`; or runs have waited a minute for free `slots`. Later releases may add
+            causes.
           type: string
         subject:
           description: the pool, kind, task or user; `*` for several.
           type: string
         schedules:
-          description: enabled schedules.
+          description: how many enabled schedules are affected.
           type: integer
         jobs:
-          description: one-off jobs that are not yet due.
+          description: how many one-off jobs that are not yet due are affected.
           type: integer
         runs:
-          description: runs of schedules and jobs.
+          description: how many runs of schedules and jobs are waiting.
           type: integer
         since:
           description: when the oldest of these runs was ready to start; null if none is.
@@ -12462,15 +12550,15 @@ components:
           description: the reason for the example, and the fix.
           type: string
         pool:
-          description: that of the example.
+          description: the pool of `example`.
           type:
           - string
           - 'null'
         is_estimate:
-          description: '`jobs` comes from a pass over many jobs, which may be unfinished or minutes old.'
+          description: there are too many jobs to count at once, so `jobs` may be incomplete or minutes old.
           type: boolean
         absent_workers:
-          description: undrained credentials that may serve this work, and have no connected worker.
+          description: worker credentials that may run this work and are not drained, but have no connected worker.
           type: array
           items:
             type: string
@@ -12484,7 +12572,8 @@ components:
       - certainty
       properties:
         status:
-          description: its HTTP status. After 429, send the job again under the same key.
+          description: the HTTP status that this job alone would have got. After 429, send it again with the same
+            Idempotency-Key.
           type: integer
         code:
           type:
@@ -12518,12 +12607,12 @@ components:
       - calendars
       properties:
         ready_since:
-          description: by pool, since when its oldest waiting run has needed nothing but a slot.
+          description: for each pool, since when its oldest waiting run has been ready to start but for a free slot.
           type: object
           additionalProperties:
             type: string
         calendars:
-          description: those that end first; long lists are truncated.
+          description: the calendars of excluded dates that run out first; long lists are truncated.
           type: array
           items:
             $ref: '#/components/schemas/CalendarEndForm'
@@ -12550,7 +12639,7 @@ components:
         ended_at:
           type: string
         error:
-          description: as in `JobForm`.
+          description: the exception, or the last line of the response; null if the caller may not read job output.
           type:
           - string
           - 'null'
@@ -12586,7 +12675,7 @@ components:
         failed:
           $ref: '#/components/schemas/JobCount'
         interrupted:
-          description: Quiesced.
+          description: the jobs that stopped without a result (Quiesced).
           $ref: '#/components/schemas/JobCount'
         expired:
           description: Skipped, because they missed their deadline.
@@ -12635,7 +12724,7 @@ components:
           description: the latest such run.
           type: string
         helpers:
-          description: their names, for callers who may read evidence.
+          description: the names of those threads, tasks or processes, for callers who may read job output.
           type:
           - string
           - 'null'
@@ -12738,22 +12827,22 @@ components:
           type: boolean
           const: true
         period:
-          description: the label of the period that the run would take.
+          description: the day or other period of `once` that the manual run would count for, such as `2027-05`.
           type:
           - string
           - 'null'
         due:
-          description: the time of that period's occurrence.
+          description: when that period's regular run is scheduled.
           type:
           - string
           - 'null'
         shifted_to:
-          description: when that occurrence is due instead, if `shift` moves it.
+          description: when that regular run is due instead, if `shift` moves it to a business day.
           type:
           - string
           - 'null'
         refusal:
-          description: the code with which the trigger would be refused for its period, if any.
+          description: the error code with which `once` would refuse the manual run, if it would.
           type:
           - string
           - 'null'
@@ -12763,7 +12852,7 @@ components:
           - string
           - 'null'
         held_by:
-          description: the run that holds the period, if one does. It may have been pruned.
+          description: the run that has already taken the period, if any. It may have been pruned.
           type:
           - string
           - 'null'
@@ -12813,15 +12902,17 @@ components:
           items:
             type: string
         queued_behind:
-          description: present if it cannot start yet, because this run of the schedule must finish first.
+          description: the ID of another run of the schedule, if that must finish before the new run can start.
           type: string
         warnings:
-          description: that the schedule has unsettled work, such as a retry that waits; omitted if there are none.
+          description: sentences on the schedule's other open work, such as a retry that waits; omitted if there
+            are none.
           type: array
           items:
             type: string
         replaces:
-          description: under `once`, the time of the occurrence whose work it does; omitted if there is none.
+          description: under `once`, the time of the scheduled occurrence whose work this run does; omitted if there
+            is none.
           type: string
         shifted_to:
           description: present if `shift` makes that occurrence due at this time instead.
@@ -12901,13 +12992,13 @@ components:
           - string
           - 'null'
         never_launched:
-          description: the ledger of its lost worker shows that it never launched.
+          description: its worker was lost, but that worker's own records show that it never launched.
           type: boolean
         failed_later:
           description: its last attempt failed, after an earlier one was lost.
           type: boolean
         rerun_withdrawn:
-          description: its latest rerun was withdrawn before it started.
+          description: its latest rerun was dropped before it started, because new evidence showed a risk of a repeat.
           type: boolean
         is_under_review:
           description: it was attested in the last 15 minutes, so notifications wait for the attester.
@@ -12916,11 +13007,11 @@ components:
           description: a person has reported that some of its work was done.
           type: boolean
         is_outstanding:
-          description: its occurrence is outstanding.
+          description: it is required work that has neither succeeded nor been resolved.
           type: boolean
         blocked_group:
-          description: its group, if its outcome is unknown and no other work of the group can start until that
-            is confirmed.
+          description: its `group`, such as a customer, if no other work of that group can start while this run
+            is Unknown.
           type:
           - string
           - 'null'
@@ -12935,7 +13026,7 @@ components:
           - string
           - 'null'
         problem:
-          description: 'as `by`, but up to date and more exact: also interrupted, recovering, blocked or behind.'
+          description: a more current and exact `by`, which can also be interrupted, recovering, blocked or behind.
           type:
           - string
           - 'null'
@@ -12951,7 +13042,8 @@ components:
           - string
           - 'null'
         kind:
-          description: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
+          description: the kind of work, such as `command`. With `pool`, `user` and `endpoint`, it shows which conditions
+            affect it.
           type: string
         pool:
           type: string
@@ -12983,15 +13075,15 @@ components:
         namespace:
           type: string
         count:
-          description: how many there are.
+          description: how many schedules the workers' code declares in this namespace that nobody has applied.
           type: integer
         names:
-          description: the first ones.
+          description: the names of the first few.
           type: array
           items:
             type: string
         modules:
-          description: the task modules of a worker that declares the first.
+          description: the task modules of a worker that declares the first of them.
           type: array
           items:
             type: string
@@ -13030,7 +13122,7 @@ components:
       - is_capped
       properties:
         count:
-          description: Pending, Active, Cancelling or Unknown.
+          description: how many required runs are Pending, Active, Cancelling or Unknown.
           type: integer
         unknown:
           description: how many of them are Unknown.
@@ -13085,10 +13177,11 @@ components:
           description: '`Unknown`, or `Cancelling` (whose stop stays unconfirmed).'
           type: string
         released:
-          description: it holds no slot or capacity (on_unknown = release), so attestation is optional.
+          description: '`on_unknown = "release"` keeps it from blocking its schedule and pool, so attestation is
+            optional.'
           type: boolean
         worker:
-          description: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.
+          description: null if a restore created this attempt to stand for work that may have started. So is `incarnation`.
           type:
           - string
           - 'null'
@@ -13115,7 +13208,8 @@ components:
         evidence:
           type: string
         row_revision:
-          description: revision that an attestation must match.
+          description: the version of this record. Send it with an attestation, which is refused if the record has
+            changed.
           type: integer
         reports:
           description: '`evidence` as codes and fields, oldest first.'
@@ -13129,7 +13223,7 @@ components:
           - string
           - 'null'
         kind:
-          description: 'of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their
+          description: 'the kind of work: `command`, `task`, `pod` or `remote`. The last two do not stop with their
             worker''s host.'
           type:
           - string
@@ -13183,37 +13277,39 @@ components:
           description: the schedule, or the jobs' task.
           type: string
         count:
+          description: how many of its required runs have an unknown outcome, and await attestation.
           type: integer
         run_id:
-          description: the run that was claimed last.
+          description: the run that was assigned to a worker last.
           type: string
         claimed_at:
-          description: when that was.
+          description: when that run was assigned.
           type: string
         worker:
-          description: its worker; empty if a restore lost that.
+          description: the worker of that run; empty if a restore lost the record.
           type: string
         pool:
-          description: of that run.
+          description: the pool of that run.
           type:
           - string
           - 'null'
         blocked_groups:
-          description: how many groups have no free slot, and one that these runs hold.
+          description: how many groups of jobs, such as customers, can start nothing because these runs hold a slot.
           type: integer
         group_names:
-          description: the first of those.
+          description: the names of the first few of those groups.
           type: array
           items:
             type: string
         is_by_default:
-          description: they are one-off jobs that are required only by default.
+          description: they are one-off jobs that count as required without declaring `required`.
           type: boolean
         has_reminders:
-          description: false if the work is required only by default, and has no `once`.
+          description: an open alert is sent again daily; false if the work is required only by default, without
+            `once`.
           type: boolean
         job_id:
-          description: of `run_id`; null for a schedule.
+          description: the one-off job that `run_id` belongs to; null for a schedule.
           type:
           - string
           - 'null'
@@ -13265,27 +13361,27 @@ components:
         attempts:
           type: integer
         pools:
-          description: those in which they hold slots.
+          description: the pools in which the host's unconfirmed attempts hold slots.
           type: array
           items:
             type: string
         run_id:
-          description: the run of the attempt that was claimed last.
+          description: the run of the attempt that was assigned to a worker last.
           type:
           - string
           - 'null'
         claimed_at:
-          description: when that was.
+          description: when that attempt was assigned.
           type:
           - string
           - 'null'
         work:
-          description: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
+          description: the first few affected schedules and tasks of one-off jobs, as `NAMESPACE/NAME`.
           type: array
           items:
             type: string
         more_work:
-          description: how many others there are.
+          description: how many schedules and tasks `work` leaves out.
           type: integer
         worker_pods:
           description: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
@@ -13293,25 +13389,26 @@ components:
           items:
             type: string
         since:
-          description: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
+          description: when the attempt of `run_id` became unconfirmed; null if its events were pruned.
           type:
           - string
           - 'null'
         blocked_schedules:
-          description: the first of the schedules in which no later run starts until these are confirmed.
+          description: the first few schedules that start no further run until these attempts are confirmed stopped.
           type: array
           items:
             type: string
         blocked_groups:
-          description: how many groups have no free slot, and one that these hold.
+          description: how many groups of jobs, such as customers, can start nothing because these attempts hold
+            a slot.
           type: integer
         group_names:
-          description: the first of those.
+          description: the names of the first few of those groups.
           type: array
           items:
             type: string
         job_id:
-          description: of `run_id`; null for a schedule.
+          description: the one-off job that `run_id` belongs to; null for a schedule.
           type:
           - string
           - 'null'
@@ -13385,13 +13482,13 @@ components:
           - string
           - 'null'
         never_launched:
-          description: the ledger of its lost worker shows that it never launched.
+          description: its worker was lost, but that worker's own records show that it never launched.
           type: boolean
         failed_later:
           description: its last attempt failed, after an earlier one was lost.
           type: boolean
         rerun_withdrawn:
-          description: its latest rerun was withdrawn before it started.
+          description: its latest rerun was dropped before it started, because new evidence showed a risk of a repeat.
           type: boolean
         is_under_review:
           description: it was attested in the last 15 minutes, so notifications wait for the attester.
@@ -13400,11 +13497,11 @@ components:
           description: a person has reported that some of its work was done.
           type: boolean
         is_outstanding:
-          description: its occurrence is outstanding.
+          description: it is required work that has neither succeeded nor been resolved.
           type: boolean
         blocked_group:
-          description: its group, if its outcome is unknown and no other work of the group can start until that
-            is confirmed.
+          description: its `group`, such as a customer, if no other work of that group can start while this run
+            is Unknown.
           type:
           - string
           - 'null'
@@ -13432,10 +13529,10 @@ components:
           - string
           - 'null'
         is_by_default:
-          description: the latest is required only by default.
+          description: the latest job counts as required without declaring `required`.
           type: boolean
         job_id:
-          description: of the latest.
+          description: the ID of the latest job.
           type:
           - string
           - 'null'
@@ -13443,7 +13540,8 @@ components:
           description: so many jobs of the task failed or expired that it pages.
           type: boolean
         relapsed_at:
-          description: when that began again after a healthy spell; null if this voter has seen none.
+          description: when the task began to fail that often again, after a recovery; null if this voter saw no
+            relapse.
           type:
           - string
           - 'null'
@@ -13467,7 +13565,7 @@ components:
         name:
           type: string
         namespace:
-          description: that of its schedule.
+          description: the Fencepost namespace of the pod's schedule.
           type: string
         schedule:
           type: string
@@ -13480,12 +13578,13 @@ components:
             if its node has not confirmed a stop. Clients must tolerate other values.'
           type: string
         exit_code:
-          description: the first nonzero one, or 0; null unless it has exited.
+          description: the first nonzero exit code of its containers, or 0; null unless it has exited.
           type:
           - integer
           - 'null'
         is_marked:
-          description: it has this cluster's ID. Otherwise it has none, and may belong to another cluster.
+          description: the pod carries this cluster's ID. Otherwise it has none, and may belong to another Fencepost
+            cluster.
           type: boolean
         is_deleted:
           description: its deletion was requested.
@@ -13515,10 +13614,12 @@ components:
           - integer
           - 'null'
         at:
-          description: during a freeze, the latest occurrence that unfreezing now would start, if any.
+          description: its next occurrence. If the cluster is frozen, the latest occurrence that unfreezing now
+            would start, if any.
           type: string
         skipped:
-          description: see `ExplainedForm`, also for `because`.
+          description: why the occurrence will not run, as a code of `ExplainedForm`, or null. `because` has the
+            reason in words.
           type:
           - string
           - 'null'
@@ -13530,7 +13631,7 @@ components:
           description: during a freeze, the number of occurrences that unfreezing now would start.
           type: integer
         blocked_by:
-          description: the unfinished run that holds the schedule's overlap slot.
+          description: the schedule's unfinished run that this occurrence would overlap, if any.
           type:
           - string
           - 'null'
@@ -13547,17 +13648,17 @@ components:
         key:
           type: string
         old:
-          description: absent if the setting was added.
+          description: the setting's value before the change, as JSON text; absent if the setting was added.
           type:
           - string
           - 'null'
         new:
-          description: absent if it was removed.
+          description: its value after the change; absent if it was removed.
           type:
           - string
           - 'null'
         hidden:
-          description: both are omitted, because they may be secret or the caller may not read them.
+          description: both values are omitted, because they may be secret or the caller may not read them.
           type: boolean
     VoterForm:
       description: A voter as seen by the responding voter.
@@ -13593,9 +13694,9 @@ components:
           - string
           - 'null'
         suffrage:
-          description: '`voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
-            awaits `fencepost voter replace`, `retired` was replaced, `unknown` if the responding voter is itself
-            not accepted yet; null while disconnected.'
+          description: whether it counts toward a majority. Only `voter` does. A replacement is `not_accepted` until
+            `fencepost voter replace`, and then `catching_up`; the disk that it replaced is `retired`. It is `unknown`
+            if the responding voter is itself not accepted yet, and null while disconnected.
           type:
           - string
           - 'null'
@@ -13621,7 +13722,8 @@ components:
           - string
           - 'null'
         behind:
-          description: its log lacks committed entries and is not catching up, so it does not count toward the quorum.
+          description: it lacks some of the cluster's changes and is not catching up, so it does not count toward
+            a majority.
           type: boolean
         free_bytes:
           description: in its data directory; null if it is disconnected or does not report it.
@@ -13629,17 +13731,18 @@ components:
           - integer
           - 'null'
         data_bytes:
-          description: the size of its tables, and so of a snapshot; null likewise.
+          description: the size of its database, and so of a copy that it sends to another voter; null like `free_bytes`.
           type:
           - integer
           - 'null'
         reusable_bytes:
-          description: the part of `data_bytes` that is free pages; null likewise.
+          description: the part of `data_bytes` that is unused, and can hold new data; null like `free_bytes`.
           type:
           - integer
           - 'null'
         held_version:
-          description: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a pin.
+          description: the cluster version that its `FENCEPOST_HOLD_CLUSTER_VERSION` pins, as last reported; null
+            if unset.
           type:
           - integer
           - 'null'
@@ -13649,8 +13752,7 @@ components:
           - integer
           - 'null'
         outdated:
-          description: it is running, but is refused, because its release or its pin is below the lowest cluster
-            version.
+          description: it runs, but the other voters refuse it, because its release or `held_version` is too old.
           type: boolean
     WaitingForm:
       description: Why a Pending run has not started.
@@ -13666,7 +13768,7 @@ components:
             `frozen`, `schedule_held`, `endpoint_off`, `endpoint_rests` or `endpoint_full`.'
           type: string
         summary:
-          description: completes "waiting for", without CLI advice.
+          description: what the run waits for, as a phrase that completes "waiting for", without CLI advice.
           type: string
         command:
           description: a CLI command that resolves or explains the wait.
@@ -13726,10 +13828,10 @@ components:
         at:
           type: string
         what:
-          description: 'the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
-            `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if
-            it will have one; `blocked` if something is in its way; `waits` while a run of the schedule that it
-            runs after has not ended; `cutover` for the time after which a change of times takes effect.'
+          description: the state of the occurrence's run, or else why it has none. It was skipped (a skip reason,
+            `pruned`, `before_definition`, `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`),
+            is still to run (`due`, `planned`), is `blocked`, or `waits` for a run of its upstream. `cutover` marks
+            when an edit of the times takes effect.
           type: string
         run_id:
           description: its run, or the blocking run; null if there is neither.
@@ -13749,7 +13851,7 @@ components:
           description: present if a person has resolved it.
           $ref: '#/components/schemas/ResolutionForm'
         period:
-          description: that of its run, under `once`.
+          description: the day or other period that its run counts for under `once`.
           $ref: '#/components/schemas/RunPeriodForm'
         shifted_to:
           description: present if `shift` moved its run, or will move it, from `at` to this time.
@@ -13788,7 +13890,7 @@ components:
         last_contact_s:
           type: number
         drained:
-          description: when it was drained.
+          description: when an operator drained it, so that it gets no new jobs; otherwise null.
           type:
           - string
           - 'null'
@@ -13830,12 +13932,13 @@ components:
           - integer
           - 'null'
         free_inodes:
-          description: likewise.
+          description: in its data directory; null if it does not report them.
           type:
           - integer
           - 'null'
         certificate_days:
-          description: until the certificate that its next start will use expires; null likewise.
+          description: days until the certificate that its next start will use expires; null if it does not report
+            that.
           type:
           - integer
           - 'null'
@@ -13945,17 +14048,18 @@ components:
           items:
             $ref: '#/components/schemas/StrandedForm'
         rollback_reports:
-          description: workers that get no work because they report a rollback; long lists are truncated.
+          description: workers that get no work, because they report that the voters lost history; may be truncated.
           type: array
           items:
             $ref: '#/components/schemas/RollbackForm'
         missing:
-          description: those of `unheard` that were out of contact for a long time before.
+          description: the workers in `unheard` that had already been out of contact for a long time.
           type: array
           items:
             type: string
         survey:
-          description: null until this owner has completed one.
+          description: the longest wait in each pool, and calendars that end soon; null until this owner has checked
+            once.
           anyOf:
           - $ref: '#/components/schemas/SurveyForm'
           - type: 'null'
@@ -14040,28 +14144,28 @@ components:
           description: The attempt's current revision.
           type: integer
         after:
-          description: Earliest time of an attestation.
+          description: If an attestation came too early, when it is accepted.
           type: string
         heard:
-          description: The last report that the work is running.
+          description: The worker's last report that the work is running.
           type: string
         change:
-          description: What made a command `outdated`, such as `restore`.
+          description: For the code `outdated`, what changed since the `mark`, such as `restore`.
           type: string
         changed_schedule:
           description: The schedule in which that change happened.
           type: string
         from:
-          description: The start of an `outdated` backfill's range.
+          description: For an `outdated` backfill, the start of its range.
           type: string
         to:
           description: The end of that range.
           type: string
         retry_at:
-          description: When the retry is due for which a run waits, if a rerun is refused.
+          description: If a rerun is refused because the run awaits a retry, when that retry is due.
           type: string
         retry_after_s:
-          description: 'After a restore: repeat the request, and its key, this much later.'
+          description: 'After a restore: wait this long, then repeat the request with the same Idempotency-Key.'
           type: integer
         open:
           description: Number of attempts still awaiting a report.

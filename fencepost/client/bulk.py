@@ -52,9 +52,9 @@ class BulkResult:
     Attributes:
         key: pass it to the same call to resume the action.
         matched: the number of runs and jobs that the selection found.
-        changed: those for which the request was accepted under this key; in a dry run, those for which it would be.
-        left: those that were refused, and the Quiesced runs that a rerun without `state` leaves, each with its `refusal`.
-            An outstanding range of skipped occurrences has the code `no_run`.
+        changed: the runs and jobs that the action changed, under this `key`; in a dry run, those that it would change.
+        left: those that it did not change, each with the reason in `refusal`. They include interrupted (Quiesced) runs
+            if a rerun names no `state`, and skipped occurrences of required work, with the code `no_run`.
     """
 
     key: str
@@ -74,7 +74,7 @@ class BulkResult:
 
     @property
     def outdated(self) -> list[ItemResult]:
-        """The changed items whose rerun keeps a definition that their schedule no longer has."""
+        """The changed items whose schedule was edited, and whose rerun still uses the old definition."""
         return [each for each in self.changed if each.definition_changed]
 
     @property
@@ -84,7 +84,7 @@ class BulkResult:
 
     @property
     def dependants(self) -> list[DependantForm]:
-        """The dependants that the reruns concern, each once per rerun."""
+        """The schedules that run after the rerun work, each listed once per rerun."""
         return [dependant for each in self.changed for dependant in each.dependants or ()]
 
     def add(self, results: Iterable[ItemResult]) -> None:

@@ -34,8 +34,9 @@ catalog: Final = Catalog()
     NAME,
     "warning",
     subject="task or `endpoint:NAME`, or else schedule",
-    cause="Work is *failing*: a schedule has not recovered from a failure, a miss or a stall, or one-off jobs failed,"
-    " expired or are being retried. Its [severity and page](alerts.md#failing-work) depend on how much fails.",
+    cause="Work is *failing*: a schedule has failed, missed a time or got stuck, and has not recovered, or one-off jobs"
+    " failed, missed their deadline or are being retried. Its [severity and page](alerts.md#failing-work) depend on how"
+    " much fails.",
     next_step="Fix the cause. Then run `fencepost recover` for the work that is not retried.",
     notify_after_s=SOON_S,
     is_failed_work=True,

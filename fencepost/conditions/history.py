@@ -24,7 +24,8 @@ catalog: Final = Catalog()
     "rollback",
     "critical",
     subject="cluster",
-    cause="A worker proved that the voters have lost history, as after reverting a VM. No work starts until a restore.",
+    cause="A worker proved that the voters have lost records of work that ran, as when a voter's VM is reverted to a"
+    " snapshot. No work starts until a restore, because it could run twice.",
     next_step=f"Stop {_RECOVERY}",
     notify_after_s=0.0,
 )
@@ -40,7 +41,8 @@ def _rollback(status: StatusForm) -> Iterator[Finding]:
     "rollback_reported",
     "critical",
     subject="worker",
-    cause="A restricted worker reports lost history that the cluster cannot authenticate. Only that worker is stopped.",
+    cause="A worker reports that the voters have lost records, as when a VM is reverted. The report cannot be verified,"
+    " and the worker's credential is limited to some pools or namespaces, so only that worker gets no work.",
     next_step=f"If no voter was reverted, give the worker an empty data directory. Otherwise stop {_RECOVERY}",
     notify_after_s=0.0,
 )

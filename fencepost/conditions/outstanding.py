@@ -31,10 +31,10 @@ def key_of(namespace: str, name: str) -> ConditionKey:
 @catalog.define(
     NAME,
     "critical",
-    subject="schedule, or a one-off job's task or `endpoint:NAME`; for a resolution, its run, or schedule and time",
-    cause="Work *needs a decision*, and nothing retries it. It is required work that did not succeed, another one-off"
-    " job that was interrupted in the last 24 hours, or work whose worker has contradicted its resolution. After"
-    " an attestation, its page waits 15 minutes.",
+    subject="schedule, or a one-off job's task or `endpoint:NAME`; for resolved work, its run, or its schedule and time",
+    cause="Work *needs a decision*, and nothing retries it. It is required work that did not succeed, any one-off job"
+    " that was interrupted in the last 24 hours, or work that a person resolved and whose worker then reported otherwise."
+    " If a person has just attested the run, the page waits 15 minutes, so that they can decide first.",
     next_step=RUN_RECOVER,
     notify_after_s=SOON_S,
     is_failed_work=True,

@@ -17,8 +17,8 @@ catalog: Final = Catalog()
     "pause_overdue",
     "warning",
     subject="schedule",
-    cause="A schedule has been paused for over a day, without an end. It has `expect`, or it or a schedule that runs"
-    " after it is required. Work that is required only by default pages once, when an occurrence has passed.",
+    cause="A schedule has been paused for over a day, without an end time. The pause stops required work, or the schedule"
+    " sets `expect` to require regular successes. Work that does not declare `required` pages once, after a missed time.",
     next_step="Resume with `fencepost enable NS/NAME`, or set an end with `fencepost disable NS/NAME --until TIME`.",
     notify_after_s=SOON_S,
 )
@@ -37,7 +37,7 @@ def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
     "paused_schedules",
     "info",
     subject="schedule",
-    cause="Any other schedule has been paused for over a day, without an end.",
+    cause="A schedule that stops no required work and has no `expect` has been paused for over a day, without an end time.",
     next_step="Resume with `fencepost enable NS/NAME`.",
     notify_after_s=None,
 )

@@ -20,9 +20,9 @@ catalog: Final = Catalog()
 @catalog.define(
     NAME,
     "critical",
-    subject="host; in a namespace, a required schedule or task",
-    cause="Work is *unconfirmed*: runs have an unknown outcome until their worker reports or an operator attests. They"
-    " can block their schedules and groups, and fill their pools.",
+    subject="the host, or the schedule or task of required work",
+    cause="Work is *unconfirmed*: nobody knows whether these runs have stopped, as when their worker is lost. Until it"
+    " reports or a person attests, they can block their schedules and their groups of jobs, and keep their pools full.",
     next_step=RUN_RECOVER,
     notify_after_s=2 * SOON_S,
 )

@@ -284,8 +284,8 @@ def _lacking_snapshot_space(status: StatusForm) -> dict[str, tuple[int, int]]:
     "snapshot_space",
     "warning",
     subject="voter",
-    cause=f"A voter's disk cannot hold the tables plus {SNAPSHOT_HEADROOM:.0%}, which snapshots and backups may need for"
-    " the writes made meanwhile.",
+    cause=f"A voter's disk cannot hold the database plus {SNAPSHOT_HEADROOM:.0%}. It may need that room for the writes made"
+    " while the database is being copied, for a backup or for a voter that has fallen behind.",
     next_step=f"Enlarge the disk or shorten retention; see {cite('docs/operate/disk-space.md')}.",
 )
 def _snapshot_space(status: StatusForm) -> Iterator[Finding]:

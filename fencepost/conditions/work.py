@@ -187,7 +187,7 @@ def _leftover_work(status: StatusForm) -> Iterator[Finding]:
     "info",
     subject="task",
     cause="In the last day, a run waited 5 minutes for a daemon thread, asyncio task or process that its task had"
-    " started. It then took that for a helper, and succeeded.",
+    " started. Fencepost then assumed a long-lived helper, stopped waiting, and recorded the run as Succeeded.",
     next_step="Start a helper in `fencepost.detached()`. Wait for other work in the task.",
     notify_after_s=None,
 )
@@ -239,7 +239,8 @@ def _notification(status: StatusForm) -> Iterator[Finding]:
     "quota",
     "warning",
     subject="`jobs`, `job_bytes`, `definitions` or `definition_bytes`",
-    cause=f"A namespace with credentials of its own has used {QUOTA_WARNING:.0%} of a quota. At 100%, they can add no more.",
+    cause=f"A namespace has used {QUOTA_WARNING:.0%} of its quota of one-off jobs or of definitions, such as schedules. At"
+    " 100%, the credentials that are limited to that namespace can add no more.",
     next_step=f"For jobs, raise `[job_quota]` on the voters; otherwise delete definitions. See {cite('docs/reference/http-api.md')}.",
     notify_after_s=SOON_S,
 )
@@ -276,7 +277,7 @@ def _job_ids_forgotten(status: StatusForm) -> Iterator[Finding]:
     subject="namespace",
     cause="Every connected worker of a credential has imported a `fencepost.schedule(...)` that nobody has ever applied,"
     f" so it does not run. Each worker reports its first {MAX_DECLARED:,} declarations, and only the first"
-    f" {MAX_CHECKED:,} of all workers together are checked. `more_problems` says if there are others.",
+    f" {MAX_CHECKED:,} of all workers together are checked. The condition `more_problems` reports any excess.",
     next_step="Run `fencepost apply --tasks MODULE`. To keep a schedule from running in this cluster, apply it with"
     " `enabled=False`.",
     notify_after_s=DEPLOYMENT_S,

@@ -90,7 +90,7 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause="The owner keeps refusing a worker: connections are scarce, its credential exceeds a limit, another process"
-    " has its name, or its ledger belongs to another cluster or a later generation.",
+    " has its name, or its ledger (in its data directory) is from another cluster, or from a later restore of this one.",
     next_step=f"`fencepost status` gives the reason. For a ledger, see {cite('docs/incidents/disaster-recovery.md')}.",
 )
 def _worker_refused(status: StatusForm) -> Iterator[Finding]:
@@ -153,8 +153,8 @@ def _worker_disk(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause=f"The certificate that a worker will use at its next start expires within {health.CERTIFICATE_WARNING_DAYS}"
-    " days. Either renewal failed, or the worker has the renewed certificate only in memory, and a proxy or voter would"
-    " not let it renew the stored one after that has expired.",
+    " days. Either automatic renewal failed, or the worker has the renewed certificate only in memory. It would then"
+    " restart with the old one, which a proxy or voter may refuse to renew once it has expired.",
     next_step=f"Check its log for renewal errors, or deploy a new certificate; see {cite('docs/operate/tls.md')}.",
 )
 def _worker_certificate(status: StatusForm) -> Iterator[Finding]:

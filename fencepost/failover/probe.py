@@ -11,12 +11,12 @@ MAX_WATCH_S: Final = 300
 
 
 class OwnerView(msgspec.Struct, frozen=True):
-    """One voter's view of who owns the checkpoint.
+    """One voter's view of which voter is the owner.
 
     Attributes:
         voter: the voter that answered.
         owner: None during an election, or while that voter is cut off.
-        term: the Raft term. A later owner has a higher one.
+        term: a number that rises with each election, so a later owner has a higher one.
     """
 
     voter: str

@@ -51,17 +51,17 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         run: null for a Scheduled job.
         job: null for a run.
         refusal: why the action would be refused now; null if it would not.
-        definition_changed: present if its rerun would keep a definition that its schedule no longer has.
-        delayed: present if a cancellation matches a live or triggered run that queued behind a backfill or rerun.
-        dependants: the schedules that the success of its rerun concerns; omitted if there are none.
+        definition_changed: present if the schedule was edited, and the rerun would still use the old definition.
+        delayed: for a cancellation, present if this on-time or manual run is queued behind a backfill or rerun.
+        dependants: the schedules that run after it, and whether its rerun's success starts each; omitted if none.
         in_doubt: present if its rerun may repeat an effect. The run's details have the reason, as `caution`.
         action: the rerun of this run alone, if a bulk rerun passes over it because it is not idempotent.
         error: for a rerun or resolution, the line that explains the latest failure, if the caller may read it.
-        earlier_errors: the other errors of the attempts that launched, oldest first; omitted if there are none.
-        verdict: as in a run's details; omitted like `reasons`.
-        reasons: the evidence that its rerun calls for caution; omitted if it has a refusal that `needs` would not lift.
-        needs: which of `may_have_run` and `permanent` its bulk rerun needs, whether or not the selection has them.
-        cancelled: present if it is to be rerun, but its latest request was a cancellation. It may have ended in any state.
+        earlier_errors: the errors of its earlier attempts that differ from `error`, oldest first; omitted if none.
+        verdict: `never_launched`, `may_have_run` or `succeeded`; omitted like `reasons`.
+        reasons: the evidence that a rerun could repeat work; omitted if the options in `needs` would not lift `refusal`.
+        needs: the options (`may_have_run`, `permanent`) that a bulk rerun needs for this run, even if you passed them.
+        cancelled: for a rerun, present if the last request for this run was to cancel it, whatever state it ended in.
         group: for a rerun or resolution, an opaque key that is equal for runs that failed in the same way.
     """
 
@@ -88,10 +88,10 @@ class MatchesForm(Struct, frozen=True):
     Attributes:
         as_of: identifies the moment of the selection; pass it with every later page.
         next: the next page's `after`; null on the last page.
-        unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters; for
-            `retry_now`, every run with a refusal. Do not send them.
-        retry_after_s: a match was restored from a backup, and its rerun is refused for this long, while workers report.
-        mark: for a rerun that relies on this page and later ones.
+        unselected: runs that match the filters, but that you must not send in the batch: interrupted (Quiesced) runs,
+            if a rerun names no `state`, and for `retry_now`, every run with a refusal.
+        retry_after_s: after a restore, how much longer the rerun of a match is refused, so that workers can report.
+        mark: send it with the rerun of this page and later ones, so that runs which have changed meanwhile are refused.
     """
 
     matches: list[MatchForm]
@@ -132,14 +132,14 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
 
     Attributes:
         succeeded: also rerun work that reported success.
-        force: also rerun runs whose result was restored from a backup.
+        force: also rerun runs whose result was restored from a backup, and which may have been rerun since that backup.
         permanent: also rerun runs that failed with `PermanentError`.
         may_have_run: also rerun work that is not idempotent and may have had an effect.
-        timeout_ms: as in a single rerun.
-        current: as in a single rerun.
-        mark: as in a single rerun, for each run. The reruns under this key do not outdate it.
-        schedule: NAMESPACE/NAME that the selection names. If there is none, the request is refused with 404. Unless the
-            action has begun under this key, that refusal is stored for all of its batches.
+        timeout_ms: a new timeout for each later attempt of these runs.
+        current: give each run its schedule's current definition, in place of the one that it was created with.
+        mark: from `GET /v1/matches`. A run that has changed since, except under this Idempotency-Key, is refused.
+        schedule: NAMESPACE/NAME of the schedule whose runs you selected. If it does not exist, the batch gets 404.
+            Unless an earlier batch was accepted, so do all later ones with this Idempotency-Key.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
@@ -157,7 +157,7 @@ class RetryNowBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
     """Body of POST /v1/retry-now/batch.
 
     Attributes:
-        schedule: as in a batch of reruns.
+        schedule: NAMESPACE/NAME of the schedule whose runs you selected; 404 if there is none, as in `RerunBatchBody`.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
@@ -168,8 +168,8 @@ class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     """Body of POST /v1/cancel/batch.
 
     Attributes:
-        only_pending: leave whatever is neither Scheduled nor Pending when its turn comes.
-        schedule: as in a batch of reruns.
+        only_pending: cancel only work that is still Scheduled or Pending, so that no running job is stopped.
+        schedule: NAMESPACE/NAME of the schedule whose runs you selected; 404 if there is none, as in `RerunBatchBody`.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)] = []
@@ -182,8 +182,8 @@ class ResolveBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """Body of POST /v1/resolve/batch, which requires the parameter `because`. It replaces no existing resolution.
 
     Attributes:
-        outcome: as for a single run.
-        schedule: as in a batch of reruns.
+        outcome: `done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.
+        schedule: NAMESPACE/NAME of the schedule whose runs you selected; 404 if there is none, as in `RerunBatchBody`.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
@@ -200,10 +200,10 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         state: its state after the change; null if it was refused.
         again: an earlier request with the same Idempotency-Key decided this.
         warning: why its rerun or retry cannot start; omitted otherwise.
-        definition_changed: present if its rerun keeps a definition that its schedule no longer has.
-        commands: the backfills that run the dependants of a run that is resolved as done; omitted if there are none.
-        dependants: the schedules that the success of its rerun concerns; omitted if there are none.
-        actions: `commands` as fields, each with its caution.
+        definition_changed: present if the schedule was edited, and the rerun still uses the old definition.
+        commands: if the run was resolved as done, the CLI backfills that run the schedules after it; omitted if none.
+        dependants: the schedules that run after it, and whether its rerun's success starts each; omitted if none.
+        actions: the same `commands` as fields, each with a warning if it could repeat work.
         in_doubt: present if its rerun may repeat an effect.
     """
 

@@ -95,22 +95,22 @@ UNCHECKED: Final = f"{SENTENCES[MAY_HAVE_RUN]} Check its effects first."
 
 
 class ActionForm(Struct, frozen=True, kw_only=True, rename={"first": "from", "last": "to", "line": "command"}):
-    """A command that runs past work, with what to know before you run it. Every interface words it through this class.
+    """A suggested command that runs past work, with what to know before you run it.
 
     Attributes:
         verdict: `never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.
-        caution: the verdict and its evidence in words; null only if the command is safe to run.
-        reasons: that evidence, as rows. Successful and unfinished runs come first.
+        caution: why the command could repeat work, in words; null only if it is safe to run.
+        reasons: the evidence behind `caution`, one row per fact. Successful and unfinished runs come first.
         run_id: for `rerun` and `redeliver`.
         schedule: NAMESPACE/NAME, for `backfill` and `trigger`.
         first: the start of a backfill, or of an endpoint's redelivery.
         last: the end of a backfill.
-        endpoint: NAMESPACE/NAME, for the redelivery of all that it has not received.
-        include_skipped: as in a backfill.
-        force: as in a backfill.
-        current: as in a rerun.
-        mark: the state for which it is offered; send it as the request's `mark`.
-        line: the command line, with the mark, so that it does nothing once the work has changed.
+        endpoint: NAMESPACE/NAME, if the command redelivers every webhook that this endpoint has not received.
+        include_skipped: send this with the backfill request.
+        force: send this with the backfill request.
+        current: send this with the rerun request, to use the schedule's current definition.
+        mark: send it as the request's `mark`, so that the request is refused if the work has changed meanwhile.
+        line: the CLI command. It includes the `mark`, so it does nothing once the work has changed.
     """
 
     verb: Literal["rerun", "redeliver", "backfill", "trigger"]

@@ -304,8 +304,8 @@ class SourceBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         name: the base name of the file, or the name of the module.
-        definitions: the NAMESPACE/NAME of the schedules and notification rules that it declares. By default, all those
-            that no other source lists.
+        definitions: the NAMESPACE/NAME of the schedules and notification rules that this file or module declares. By
+            default, all those in the request that no other source lists.
     """
 
     kind: Literal["code", "file"]
@@ -317,13 +317,13 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged unless it prunes.
 
     Attributes:
-        calendars: date lists, copied into the schedules that exclude them; reapply a schedule to update its copy.
+        calendars: lists of dates, copied into each schedule that excludes them; reapply a schedule to update its copy.
         checked_tasks: tasks whose arguments the caller has checked against the code that it is deploying. If the
             connected workers reject them, that is a warning instead of a refusal.
-        withdrawn: without `prune`, the NAMESPACE/NAME of schedules that the caller no longer declares and will disable,
-            as `dev` does. They are renamed and checked as if they were pruned, but are not deleted. If it is present, even
-            if empty, omitting another of the caller's schedules is a warning instead of a refusal.
-        sources: without `set`, the files and modules that own the definitions. Any other definition is edited by name.
+        withdrawn: without `prune`, the NAMESPACE/NAME of schedules that you no longer declare and are about to pause, as
+            `dev` does. The checks for renames and repeated work treat them as pruned, but they are not deleted. If this
+            field is present, even if empty, omitting another of your schedules gives a warning instead of a refusal.
+        sources: without `set`, the files and modules that declare the definitions. Any other keeps its stored one.
     """
 
     pools: Annotated[tuple[PoolBody, ...], Meta(max_length=MAX_POOLS)] = ()
@@ -361,22 +361,22 @@ class Caution(Struct, frozen=True, omit_defaults=True):
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
             `other_namespace`, `overwritten`, `concurrent_retiming`, `redefined`, `frozen_upstream`, `repeated_time`,
             `omitted_copy`, `more_runs`, `skipped_date`, `shifted_period` or `omitted_period`. Later releases may add kinds.
-        other: the schedule that this one replaces or may copy; for `repeated_period` and `more_runs`, its upstream;
-            for `redefined`, the one whose unfinished run it stops waiting for; for `frozen_upstream`, the one whose due
-            occurrences it leaves out; for a dependant's gap, a new upstream that replaces its former one.
-        restraint: what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.
-        set: the set whose schedule is overwritten.
+        other: the schedule that `schedule` replaces or may copy. For `repeated_period` and `more_runs`, it is the
+            upstream; for `redefined`, the upstream whose unfinished run is no longer awaited; for `frozen_upstream`,
+            the one whose due occurrences are left out; and if a dependant loses occurrences, its new upstream.
+        restraint: what kept `other` from running freely: `paused`, `held`, `max_runs` or `unfinished_run`.
+        set: the group of definitions (`apply --set`) whose schedule this apply overwrites.
         old_time: the occurrence of the old trigger that is repeated or dropped.
         new_time: the next occurrence of the new trigger.
-        start: the first occurrence that repeats no local period; for `skipped_period`, the `start` or `origin` that
-            causes the gap, if one does.
+        start: the first new occurrence that does not repeat a day or other period. For `skipped_period`, the `start` or
+            `origin` setting that causes the gap, if one does.
         first_missed: the first occurrence to backfill, if there is one.
-        last_missed: the last one.
-        needs_force: an earlier run may have done the work of those.
+        last_missed: the last occurrence to backfill.
+        needs_force: that backfill needs `force`, because an earlier run may have done its work.
         skipped: for `repeated_period`, the schedules that are not idempotent, and will skip the repeat.
-        last_skipped: they skip the occurrences from `new_time` to this one.
-        dates: for the kind `omitted_period`, the local dates that get no run under `once`, as `FIRST` or `FIRST..LAST`;
-            for `repeated_period`, those of a period whose holder has yet to succeed.
+        last_skipped: the schedules in `skipped` skip the occurrences from `new_time` to this one.
+        dates: local dates, as `FIRST` or `FIRST..LAST`. For `omitted_period`, those that get no run under `once`; for
+            `repeated_period`, those of a period whose one run has yet to succeed.
     """
 
     kind: str
@@ -407,7 +407,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
         new_endpoints: endpoints that would be created.
         renames: the old name of each schedule that would be renamed, by its new one; it is also changed or revived.
         deletes: schedules and rules that would be pruned.
-        warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
+        warnings: problems in sentences, such as work that no worker can run. `cautions` has those that `strict` refuses.
         notes: the required work that the pruning would stop, in sentences.
         definition_notes: likely mistakes in the definitions, in sentences.
     """
@@ -453,7 +453,7 @@ class PrunedSchedule(Struct):
     """A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they are suspended.
 
     Attributes:
-        pending_runs: how many of `open_runs` wait for their first or next attempt.
+        pending_runs: how many of its unfinished runs (`open_runs`) wait for their first or next attempt.
         held: `disable --hold` keeps its runs from starting.
     """
 
@@ -469,10 +469,10 @@ class Applied(Decided):
     """The result of an apply. Pools and endpoints are listed only if they changed.
 
     Attributes:
-        warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
-        deleted: what was pruned.
-        notes: the required work that the pruning stops, in sentences. `strict` ignores them.
-        definition_notes: likely mistakes in the definitions, in sentences. `strict` ignores these too.
+        warnings: problems in sentences, such as work that no worker can run. `cautions` has those that `strict` refuses.
+        deleted: the schedules and notification rules that `prune` deleted.
+        notes: the required work that stops because of `prune`, in sentences. These do not fail a `strict` apply.
+        definition_notes: likely mistakes in the definitions, in sentences. These do not fail a `strict` apply.
     """
 
     pools: list[str]

@@ -19,9 +19,9 @@ class EndpointForm(Struct, frozen=True, kw_only=True):
         state: `well`, `failing` (five or more consecutive failures) or `off` (disabled after 410 Gone).
         failures: consecutive failed attempts, excluding lost ones.
         http_status: status of the last failed attempt; null without a response.
-        under_way: attempts in flight, limited by `places`.
+        under_way: requests in flight. `places` is the most that may be in flight at once.
         waiting: deliveries waiting for their next attempt.
-        next_try: earliest time of the next probe, while the circuit breaker is open.
+        next_try: while deliveries are held back after repeated failures, the earliest time of the next trial request.
         says: suggested fix; null while healthy.
         used: at least one delivery is recorded; otherwise the endpoint's health is unknown.
     """
@@ -53,7 +53,7 @@ class NotifyForm(Struct, frozen=True, kw_only=True):
         schedules: pattern of schedule names.
         program: notification command, if there is no endpoint; arguments are omitted because they may hold secrets.
         waiting: notifications waiting for an attempt.
-        says: why delivery is unconfirmed, with a suggested fix; null if all notifications arrived.
+        says: why notifications may not have arrived, with a suggested fix; null if all of them did.
     """
 
     namespace: str
@@ -74,12 +74,12 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
     """A webhook delivery.
 
     Attributes:
-        scheduled_for: scheduled time, or trigger time of a manual run that names no period.
+        scheduled_for: when it was due. For a manual run, when it was triggered, unless it named a period of `once`.
         tries: number of requests that were or may have been sent.
         last_answer: the last response, such as `HTTP 503`, or why there was none; null until a request finishes.
-        next_try: earliest time of the next request, while waiting; null if it is suspended, the endpoint is disabled or
+        next_try: earliest time of the next request, while waiting; null if `held` is true, the endpoint is disabled or
             the deadline comes first.
-        held: it waits until its schedule is enabled.
+        held: its schedule was paused with `hold`, so it waits until that is enabled.
         deadline: when retries stop.
         resolution: present if a person has resolved it.
     """
@@ -134,9 +134,9 @@ class RedeliveryForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         count: total number of deliveries.
-        cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
-        more_from: if the request limit was reached, the `since` for the next request; otherwise null.
-        unclear: missed ranges that are omitted because they do not match the schedule's current definition.
+        cursor: if more remain, the `after` for the next request. Unlike `more_from`, it resumes at the exact delivery.
+        more_from: if more deliveries remain than one request sends, the `since` for the next request; otherwise null.
+        unclear: missed occurrences that would not be sent, because they do not match the schedule's current definition.
         resolved: how many deliveries are passed over because a person has resolved them; omitted if none is.
     """
 
@@ -175,7 +175,7 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         delivered: include successful deliveries or, with `run_id`, one that is resolved as done.
         dry_run: report the deliveries without sending them; requires `endpoint`.
         after: the `cursor` of the previous response, to continue exactly where it stopped.
-        mark: as in a rerun; requires `run_id`.
+        mark: from the suggested action; the request is refused if the delivery has changed since. Requires `run_id`.
     """
 
     run_id: RunId | None = None
@@ -200,8 +200,8 @@ class Redelivered(Decided):
     """The runs queued for redelivery.
 
     Attributes:
-        cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
-        more_from: if the request limit was reached, the `since` for the next request.
+        cursor: if more remain, the `after` for the next request. Unlike `more_from`, it resumes at the exact delivery.
+        more_from: if more deliveries remain than one request sends, the `since` for the next request.
         resolved: how many of an endpoint's deliveries were passed over because a person has resolved them.
     """
 

@@ -12,9 +12,9 @@ class ValueChange(Struct, frozen=True, omit_defaults=True, gc=False):
     """A setting's old and new value as JSON text. `…` marks a cut in a long value or, as the key, further settings.
 
     Attributes:
-        old: absent if the setting was added.
-        new: absent if it was removed.
-        hidden: both are omitted, because they may be secret or the caller may not read them.
+        old: the setting's value before the change, as JSON text; absent if the setting was added.
+        new: its value after the change; absent if it was removed.
+        hidden: both values are omitted, because they may be secret or the caller may not read them.
     """
 
     key: str
@@ -39,11 +39,11 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         key: idempotency key of a manual trigger, or of the apply that pruned a definition.
         token: fencing token.
         index: Raft log index.
-        consumed: the worker had consumed the launch permit.
-        same_ledger: present if another worker or incarnation reported; whether it has the attempt's ledger.
+        consumed: the worker had used its permission to launch the attempt.
+        same_ledger: present if another worker process reported; whether it has the ledger file that records the attempt.
         polled: the worker had polled the current owner.
         poll: sequence number of its last poll.
-        phase: of the attempt in that poll; absent if the poll did not list it.
+        phase: the attempt's progress according to that poll; absent if the poll did not list it.
         request: the listener, or the method and route, of rejected requests.
         despite: the stated reason for overriding a report that the job is alive.
         message: untrusted text from a worker, job or endpoint.

@@ -63,13 +63,15 @@ class JobName(Struct, frozen=True, forbid_unknown_fields=True):
 class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     """Body of POST /v1/jobs: one of `call` and `webhook`, and at most one of `at` and `delay_ms`.
 
-    The timestamp in the Idempotency-Key is the time of the first try, so retries must reuse the key.
+    When you retry the request, reuse its Idempotency-Key, whose timestamp tells the cluster when you first tried.
 
     Attributes:
         at: due time in RFC 3339, UTC unless it has an offset.
-        delay_ms: time from the commit until the job is due.
+        delay_ms: the job is due this long after the cluster stores it.
         deadline_s: how long after its due time a task may start or a webhook is retried; null for no limit.
-        on_unknown: as in a schedule; null for `hold`, or for `prove` if it is idempotent. Not valid for webhooks.
+        on_unknown: how long an Unknown job keeps its slot: until its result or an attestation (`hold`), also until its
+            host proves that it stopped (`prove`), or not at all (`release`). Null means `hold`, or `prove` if it is
+            idempotent. Not valid for webhooks.
         retention_s: how long the finished job is kept and its `id` finds it. After that, the `id` of a job that launched
             is refused for 400 days, unless this is under 7 days or the job is idempotent.
         required: if the job ends without success, it stays outstanding until it succeeds or is resolved. True by
@@ -101,7 +103,7 @@ class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         at: new due time in RFC 3339, UTC unless it has an offset.
-        delay_ms: time from the commit until the job is due.
+        delay_ms: the job is due this long after the cluster stores the change.
     """
 
     at: str | None = None
@@ -112,8 +114,8 @@ class ResultForm(Struct, frozen=True, kw_only=True):
     """What the task of a Succeeded job returned, or why that was not stored.
 
     Attributes:
-        value: any JSON value; null if there is a `problem`.
-        type: the member of the task's return annotation that the value has, such as `Cart`; null without an annotation.
+        value: the task's return value as JSON; null if there is a `problem`.
+        type: which type in the task's return annotation the value has, such as `Cart` of `Cart | int`; null without one.
         problem: `too_large`, `not_encodable` or `over_quota`; null if the value was stored.
         detail: explains the problem.
     """
@@ -137,10 +139,10 @@ class JobForm(Struct, frozen=True, kw_only=True):
         task: null for a webhook.
         endpoint: null for a task.
         started: whether a Cancelled job's work had started; null if that is unknown, and in other states.
-        reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced job's work reported a result; otherwise null.
-            Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
+        reported_result: `succeeded` or `failed`, if the job was cancelled or interrupted (Quiesced) but still reported
+            a result; otherwise null. After a reported success in any attempt, a rerun needs `succeeded`.
         on_unknown: null for a webhook.
-        call: the task with its arguments. Null in lists, for a webhook, and for a credential that may not read evidence.
+        call: the task with its arguments. Null in lists, for a webhook, and for a credential that may not read arguments.
         cannot_start: why no connected worker could start a Scheduled or Pending job. Null if one could, in other states,
             in lists, and while the owner does not know its workers.
         error: the exception, or the last line of the response, with which its latest attempt failed. Null for a
@@ -148,7 +150,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         resolution: present if a person has resolved it.
         required: present if the job is required.
         outstanding: present while the job is outstanding.
-        idempotent: present if the submission declared it. False once its task's own declaration has overruled that.
+        idempotent: present if the submission declared it. It becomes false if the task's code declares `idempotent=False`.
         required_within_s: present if the submission set it.
         required_by_default: present if it is required without declaring that.
         group: present if the submission named one.
@@ -193,8 +195,9 @@ class JobChanged(Struct, frozen=True, kw_only=True):
         again: this is the stored response to an earlier request with the same Idempotency-Key.
         warnings: why no connected worker could start the new job, or that the job which already had its ID ended
             without success; omitted if there are none.
-        required: present, and false, if the submission is required but the job that already had its ID is not.
-        idempotent: present if the submission sets it, but the job that already had its ID has this other setting.
+        maybe_delivered: a webhook job has not succeeded, but its receiver may have accepted it.
+        required: present, and false, if you submitted the job as required, but a job with its ID exists and is not.
+        idempotent: present if a job with this ID exists, and has another value than you submitted: the existing value.
     """
 
     namespace: str
@@ -220,7 +223,7 @@ class SubmissionError(Struct, frozen=True, kw_only=True):
     """The error with which POST /v1/jobs would have answered.
 
     Attributes:
-        status: its HTTP status. After 429, send the job again under the same key.
+        status: the HTTP status that this job alone would have got. After 429, send it again with the same Idempotency-Key.
         certainty: `unknown` if an earlier try may have created the job.
     """
 

@@ -52,7 +52,7 @@ class PeriodForm(Struct, frozen=True, kw_only=True):
     """A period of a schedule's `once`.
 
     Attributes:
-        id: that of `once`.
+        id: the `id` in the schedule's `once`, which allows one run for each period.
         first: its first local date, as YYYY-MM-DD.
         last: its last local date.
     """
@@ -81,12 +81,12 @@ class RunPeriodForm(PeriodForm, frozen=True, kw_only=True):
     """The period of a run.
 
     Attributes:
-        verdict: present if the run is skipped for its period. It is `settled` if a matching run has done its work,
-            `waiting` while that run is unfinished, `covered` if that run is outstanding in its place, and otherwise
-            `outstanding`.
-        held_by: present if the verdict rests on a run, which may have been pruned.
-        summary: present in details: who holds the period, and what that means for this run.
-        is_blocked: present in details if the run would get no permit, so that a rerun would only be skipped.
+        verdict: present if `once` skipped this run. It is `settled` if a matching run has done the period's work,
+            `waiting` while that run is unfinished, `covered` if that run needs a decision in this one's place, and
+            otherwise `outstanding`.
+        held_by: the other run on which `verdict` rests, if any. It may have been pruned.
+        summary: only in `ShowForm`: what has taken the period, and what that means for this run.
+        is_blocked: only in `ShowForm`: present if `once` would not let this run launch, so a rerun would be skipped.
     """
 
     verdict: Literal["settled", "waiting", "covered", "outstanding"] | UnsetType = UNSET
@@ -104,11 +104,11 @@ class RecentPeriodForm(PeriodForm, frozen=True, kw_only=True):
     """What became of one of a schedule's periods.
 
     Attributes:
-        state: `outstanding` if it has outstanding work. Otherwise `done` if the schedule's work succeeded or is resolved
-            as done, and `open` if it is free or its holder is unfinished. `held` if its holder ended in another way or
-            ran other work, and `possibly_held` if it may have run without a record.
-        run_id: its outstanding run, its holder, or a run that waits to launch; else null. The run may have been pruned.
-        can_trigger: present if nothing holds it, and a trigger can name it.
+        state: `outstanding` if the period's work needs a decision. Otherwise `done` if it succeeded or is resolved as
+            done, and `open` if no run has taken the period or that run is unfinished. It is `held` if that run ended in
+            another way or ran other work, and `possibly_held` if it may have run without a record.
+        run_id: the period's run that is outstanding, has taken it or waits to launch; else null. It may have been pruned.
+        can_trigger: present if the period is still free, and `POST /v1/trigger` accepts it as `period`.
         is_resolved: present if a person has resolved the whole period.
         run_state: present if it is `open` and has a run: the state of that run.
         is_not_needed: present if it is `held` because a person has resolved it, or its run, as not needed.

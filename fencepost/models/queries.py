@@ -61,8 +61,8 @@ class SchedulesQuery(Struct, kw_only=True):
     Attributes:
         schedule: NAMESPACE/NAME: only this schedule.
         match: Substring of NAMESPACE/NAME.
-        only: Only disabled or only unhealthy schedules.
-        recent: Number of recent occurrence states to include per schedule.
+        only: Only paused schedules, or only unhealthy ones: failed, missed, overdue or with an Unknown run.
+        recent: Include the states of this many of each schedule's latest occurrences.
     """
 
     schedule: FullName | None = None
@@ -90,7 +90,7 @@ class DefinitionsQuery(Struct, kw_only=True):
     """Selects a page of definitions.
 
     Attributes:
-        names: NAMESPACE/NAME of each, separated by commas.
+        names: NAMESPACE/NAME of each schedule, notification rule or endpoint, separated by commas.
     """
 
     names: Text
@@ -119,9 +119,9 @@ class FilterQuery(Struct, kw_only=True):
         task: Only this task, or `endpoint:NAME` for webhooks.
         prefix: Only one-off jobs whose ID starts with this.
         host: Only work whose latest attempt was on this host.
-        since: Excludes work that was due earlier. A shifted run is due at both its scheduled and its shifted time.
+        since: Excludes work that was due earlier. If `shift` moved a run, its original and its new time both count.
         until: Excludes work that was due later.
-        by_failure: `since` and `until` select the runs that `/v1/history` counts in that period with `by_failure`.
+        by_failure: Apply `since` and `until` to the time of a run's failure, if any, as `/v1/history` does.
         ended_since: Only work that finished at or after this time.
         outstanding: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest first.
     """
@@ -173,11 +173,11 @@ class DecisionsQuery(Struct, kw_only=True):
 
     Attributes:
         namespace: Filter by namespace.
-        schedule: NAMESPACE/NAME: only this schedule, and the skips of its dependants that no longer wait for it.
-        state: Comma-separated states. A range is Skipped.
+        schedule: NAMESPACE/NAME: only this schedule, and its dependants' skipped occurrences that no longer wait for it.
+        state: Comma-separated run states. A range of skipped occurrences has the state Skipped.
         brief: Only identify each item, without its errors, advice and details.
-        fold: List a one-off job that is like an earlier one of the page in that item's `alike`, which costs far less.
-        limit: Number of rows per page. A page can have a few more ranges.
+        fold: List one-off jobs that ended in the same way under the first one's `alike`, which is much faster.
+        limit: Number of rows per page. A page can exceed it by a few ranges of skipped occurrences.
     """
 
     namespace: str | None = None
@@ -194,21 +194,21 @@ class MatchesQuery(FilterQuery, kw_only=True):
 
     Attributes:
         action: The change to preview.
-        schedule: NAMESPACE/NAME: only runs of this schedule. Notifications match only if this names their rule.
+        schedule: NAMESPACE/NAME: only this schedule's runs. The runs of notifications match only if this names their rule.
         worker: Only runs with an attempt on this worker.
         one_off: Only one-off jobs.
         backfilled: Only runs that were backfilled or rerun.
-        restored: For a rerun, which needs `force`: only the attested runs of a restore that have not been rerun or
-            resolved. Those that need a person's decision are `unselected`.
+        restored: Select the attested runs that a restore left without a result, unless they were rerun or resolved.
+            Only for a rerun, with `force`. Those that need a person's decision are returned in `unselected`.
         state: Comma-separated states. Defaults to Failed, or to all that a cancellation or `retry_now` can select.
-        succeeded: As in the batch of a rerun.
-        force: As in the batch of a rerun.
-        permanent: As in the batch of a rerun.
-        current: As in the batch of a rerun.
-        may_have_run: As in the batch of a rerun.
-        mark: As in the batch of a rerun.
+        succeeded: Preview `POST /v1/rerun/batch` with this field of its body set.
+        force: Preview `POST /v1/rerun/batch` with this field of its body set.
+        permanent: Preview `POST /v1/rerun/batch` with this field of its body set.
+        current: Preview `POST /v1/rerun/batch` with this field of its body set.
+        may_have_run: Preview `POST /v1/rerun/batch` with this field of its body set.
+        mark: The `mark` of a suggested rerun. Runs that have changed since it was suggested are refused.
         undo: For `resolve`: select the runs whose resolution is to be removed.
-        as_of: From the first page. Excludes later work from a cancellation, and otherwise runs that changed later.
+        as_of: The first page's `as_of`. A cancellation then omits newer work, and other actions omit runs changed since.
         after: `next` of the previous page.
     """
 
@@ -253,9 +253,9 @@ class EventsQuery(Struct, kw_only=True):
     Attributes:
         run_id: Filter by run.
         schedule: NAMESPACE/NAME: only changes to this schedule's definition and, with `changes`, to its runs and skips.
-        changes: Only user requests and ownership changes. The events of one change stay together, so a page may exceed
-            `limit`.
-        before: A revision number selects older events.
+        changes: Only users' requests, and changes of the cluster's owner. The events of one change stay together, so a
+            page may exceed `limit`.
+        before: Or pass an event's `revision`, to list the events before it.
     """
 
     run_id: str | None = None
@@ -270,7 +270,7 @@ class UnknownQuery(Struct, kw_only=True):
 
     Attributes:
         worker: Filter by worker.
-        incarnation: Filter by worker incarnation.
+        incarnation: Filter by the ID of one worker process. A worker gets a new incarnation at each start.
         host: Filter by the host or Kubernetes node on which the work ran.
     """
 
@@ -290,8 +290,8 @@ class HistoryQuery(Struct, kw_only=True):
         limit: Number of time buckets.
         namespace: Filter by namespace.
         task: Only the one-off jobs of this task, or of `endpoint:NAME` for webhooks.
-        by_failure: Count a run when it ended without success, became Unknown or Cancelling, or last had a failed or lost
-            attempt. Other runs count at their due time, as all do without this.
+        by_failure: Count each run at the time of its failure: when it ended without success, became Unknown or
+            Cancelling, or last had a failed or lost attempt. Otherwise a run counts at its due time.
     """
 
     until: Time | None = None
@@ -309,8 +309,8 @@ class NextQuery(Struct, kw_only=True):
         namespace: Identifies the schedule.
         name: Identifies the schedule.
         count: Number of occurrences.
-        after: Exclusive start; defaults to the later of now and the planning watermark.
-        explain: Include skipped occurrences and the rule behind each occurrence.
+        after: List only later occurrences. By default, those that are neither past nor already recorded.
+        explain: Also list the occurrences that will be skipped, and explain any that is skipped or moved.
     """
 
     namespace: Text
@@ -338,8 +338,8 @@ class WhyQuery(Struct, kw_only=True):
     Attributes:
         namespace: Identifies the schedule.
         name: Identifies the schedule.
-        first: Start of the range; defaults to one day before `to`. In both, a day without a time is that whole day in
-            the schedule's zone.
+        first: Start of the range; defaults to one day before `to`. In `from` and `to`, a date without a time means that
+            whole day in the schedule's time zone.
         last: End of the range, inclusive.
     """
 
@@ -354,7 +354,7 @@ class JobsQuery(FilterQuery, kw_only=True):
 
     Attributes:
         order: By namespace and ID, or with the latest due time first.
-        without_resolved: Only jobs that nobody has resolved, as the counts of `/v1/tasks` are.
+        without_resolved: Omit the jobs that a person has resolved, which `/v1/tasks` also counts separately.
     """
 
     state: JobState | None = None
@@ -398,8 +398,8 @@ class SubmitQuery(Struct, kw_only=True):
     """The options of a job's submission.
 
     Attributes:
-        base64_args: The arguments that hold bytes as Base64, separated by commas. A new job is refused with
-            `base64_not_decoded` if a connected worker would take that text for the bytes.
+        base64_args: The task arguments that hold Base64-encoded bytes, separated by commas. A new job is refused with
+            `base64_not_decoded` if a connected worker would pass them to the task without decoding them.
     """
 
     base64_args: Text | None = None
@@ -412,18 +412,18 @@ class ApplyQuery(Struct, kw_only=True):
         dry_run: Report the changes without applying them.
         force: Apply although it would repeat work that is not idempotent, or lose required work without a record.
             Otherwise that is refused, usually with the code `unsafe_edit` or `possible_duplicate`.
-        base64_args: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
-            `base64_not_decoded` if a connected worker would take that text for the bytes.
-        source: Where the definitions were written. Without it, stored ones keep their source and new ones have none.
-        from_code: With `source=file`, this many leading schedules have the source `code` instead.
-        set: The name of the set to which the definitions belong.
-        prune: Also delete the definitions of the same source that the body omits, in the namespaces that it uses. It
-            needs `set`, or the body's `sources`.
+        base64_args: The task arguments that hold Base64-encoded bytes, separated by commas. The request is refused with
+            `base64_not_decoded` if a connected worker would pass them to the task without decoding them.
+        source: Where you wrote the definitions, which `prune` goes by. If omitted, a stored one keeps its source.
+        from_code: With `source=file`, the body's first N schedules were declared in Python, and get the source `code`.
+        set: A group name under which `prune` tracks these definitions, instead of their file or module.
+        prune: Also delete the definitions that this set, file or module applied before and the body now omits, in the
+            namespaces that the body uses. It needs `set`, or the body's `sources`.
         namespaces: Further namespaces to prune, separated by commas.
         max_deletions: Refuse the request with `unconfirmed_deletions` if it would prune more definitions.
-        strict: Refuse the request with the code `strict` if it has any `cautions`.
-        immediately: Make new times, and those that are waiting for a cutover, take effect at once. That can repeat a
-            period or leave one out, which a warning names.
+        strict: Also refuse the request, with the code `strict`, if it looks like a rename or might repeat or drop work.
+        immediately: Change a schedule's times at once, even if a day or other period then gets an extra run or loses one,
+            which a warning names. By default the change waits until that cannot happen. This also ends such a wait.
     """
 
     dry_run: bool = False

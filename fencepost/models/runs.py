@@ -25,9 +25,10 @@ class AttemptForm(Struct, frozen=True, kw_only=True):
     """Summary of an attempt.
 
     Attributes:
-        permit: the fencing token, or null without a permit.
+        n: the attempt's number. `epoch` identifies the cluster's owner at the time, and `incarnation` the worker process.
+        permit: the attempt's fencing token, which rises with each attempt; null if it never got permission to launch.
         exit_code: exit code of a command.
-        http_status: response status of a delivery.
+        http_status: HTTP status of the response to a webhook.
         host: where the work runs: the worker's host, or a pod's node. Null for a remote job, and if it is not recorded.
     """
 
@@ -50,16 +51,16 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
 
     Attributes:
         reason: reason code for its state.
-        unresolved: it is Cancelling, and its worker is lost or cannot observe it.
-        released: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
-        claimed_at: when it was bound to its worker.
-        admitted_at: when its permit was committed.
+        unresolved: the attempt is Cancelling, but its worker is lost or cannot see whether it has stopped.
+        released: its outcome is unknown, but `on_unknown = "release"` keeps it from blocking its schedule and pool.
+        claimed_at: when it was assigned to its worker.
+        admitted_at: when it got permission to launch.
         tail: the end of its output, for work that did not succeed.
-        evidence: reports that were recorded without changing its state.
+        evidence: what its worker reported without changing its state, as text.
         reports: `evidence` as codes and fields, oldest first.
-        row_revision: revision that an attestation must match, which rejects attestations of stale data.
-        retry_excluded: present if its reason is `permanent` because `retry_on` does not list the failure, and not
-            because of a `PermanentError`. A task's own `idempotent=False` has the same effect.
+        row_revision: the version of this record. Send it with an attestation, which is refused if the record has changed.
+        retry_excluded: present if it is not retried (reason `permanent`) because `retry_on` does not list its failure,
+            or its task declares `idempotent=False`. Absent after a `PermanentError`.
         failure_kind: present if its work asked for a retry (`retry_requested`), or was stopped at a point that it did
             not choose (`cut_off`), or was interrupted because its background processes were killed (`background`).
         worker_pod: present for a command or task whose worker runs in Kubernetes.
@@ -99,16 +100,16 @@ class RunFields(Struct, frozen=True, kw_only=True):
         idempotency_key: identifies the occurrence to jobs and endpoints; the same on every attempt.
         caught_up: the catch-up policy that allowed a late run; null if it was on time.
         late_s: seconds from the scheduled, shifted or postponed time to the run's creation; null for a manual run.
-        beside: it runs concurrently, without taking the schedule's overlap slot.
+        beside: it may run alongside the schedule's other runs, and does not block them.
         pool: worker pool.
         group: present if it belongs to a group.
-        endpoint: destination of a delivery; null for other runs.
+        endpoint: destination of a webhook; null for other runs.
         started: whether a Cancelled run's work had started; null if that is unknown, and in other states.
-        reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced run's work reported a result; otherwise null.
-            Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
+        reported_result: `succeeded` or `failed`, if the run was cancelled or interrupted (Quiesced) but still reported
+            a result; otherwise null. After a reported success in any attempt, a rerun needs `succeeded`.
         resolution: present if a person has resolved it.
         outstanding: present in lists and details while it is outstanding.
-        period: present if `once` applies to it, and its local date is known.
+        period: the day or other period that the run counts for under `once`; present if its local date is known.
     """
 
     namespace: str
@@ -145,9 +146,9 @@ class RangeForm(Struct, frozen=True, kw_only=True):
     """Consecutive occurrences that were skipped for the same reason.
 
     Attributes:
-        blocked_by: the unfinished run that blocked them, if any.
+        blocked_by: the unfinished run because of which these occurrences were skipped, if any.
         resolution: present if a person has resolved them.
-        outstanding: present while they are outstanding.
+        outstanding: present while they are required work that has been neither run nor resolved.
     """
 
     namespace: str
@@ -171,11 +172,11 @@ class SpanForm(Struct, frozen=True):
 
     Attributes:
         at: start of the bucket.
-        states: its retained occurrences, per run state; omits empty states and intentional skips.
-        capped: the states whose count is a lower bound. With `by_failure`, also `retried` if those counts are.
+        states: the number of stored occurrences in each run state. Those that were skipped on purpose are not counted.
+        capped: the states whose count stopped at a limit. With `by_failure`, it includes `retried` if those counts did.
         retried: with `by_failure`, how many of the Pending, Active and Succeeded runs have a failed or lost attempt.
         resolved: with `by_failure`, how many in each state are resolved.
-        may_be_pruned: with `by_failure`, whether the bucket is past the retention of a schedule, or of a task's recent job.
+        may_be_pruned: with `by_failure`, the counts may be too low, because retention may have deleted runs of this age.
     """
 
     at: str
@@ -191,9 +192,9 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
 
     Attributes:
         schedule: NAMESPACE/NAME of the run's schedule; null if there is no run or it was pruned.
-        run_state: the run's new state; null if unchanged.
+        run_state: the run's new state; null if unchanged. `from` and `to` are the states before and after `op`.
         fact: `why` and `evidence` as a code and fields; null if there is nothing beyond `op` and a reason code.
-        period: for a trigger under `once`, the period that its run takes; absent also if the run was pruned.
+        period: for a trigger under `once`, the day or other period that its run counts for; absent if that was pruned.
     """
 
     revision: int
@@ -254,14 +255,14 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         state: `Unknown`, or `Cancelling` (whose stop stays unconfirmed).
-        worker: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.
-        released: it holds no slot or capacity (on_unknown = release), so attestation is optional.
+        worker: null if a restore created this attempt to stand for work that may have started. So is `incarnation`.
+        released: `on_unknown = "release"` keeps it from blocking its schedule and pool, so attestation is optional.
         since: when it entered this state; null if its events were pruned.
         why: explanation of the uncertainty.
         reports: `evidence` as codes and fields, oldest first.
-        row_revision: revision that an attestation must match.
+        row_revision: the version of this record. Send it with an attestation, which is refused if the record has changed.
         host: where the work runs: the worker's host, or a pod's node. Null for a remote job, and if it is not recorded.
-        kind: of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
+        kind: the kind of work: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
         restored: it predates a restore, so a later attempt of the run may be running on any host.
         engine: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
         worker_pod: present for a command or task whose worker runs in Kubernetes.
@@ -308,7 +309,7 @@ class WaitingForm(Struct, frozen=True):
     Attributes:
         code: `overlap`, `queued`, `backoff`, `pool_full`, `pool_rate`, `group_full`, `group_rate`, `no_worker`, `frozen`,
             `schedule_held`, `endpoint_off`, `endpoint_rests` or `endpoint_full`.
-        summary: completes "waiting for", without CLI advice.
+        summary: what the run waits for, as a phrase that completes "waiting for", without CLI advice.
         command: a CLI command that resolves or explains the wait.
         run_id: the run that must finish first.
         stranded: present with `no_worker` if no connected worker can run it, even with a free slot.
@@ -326,8 +327,8 @@ class DependantForm(Struct, frozen=True):
 
     Attributes:
         schedule: NAMESPACE/NAME.
-        starts: it runs for the same occurrence; false if it does not because another schedule had its target.
-        is_newer: it was created after the occurrence, whose work may therefore have been done in another way.
+        starts: the rerun's success starts this schedule too; false if another schedule may already have done its work.
+        is_newer: it was created after the occurrence was due, so its work may have been done in another way.
     """
 
     schedule: str
@@ -356,16 +357,16 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
 
     Attributes:
         attempts_allowed: maximum number of launches; null for no limit.
-        retry: the retry policy frozen into the run.
-        not_before: earliest time of a claim.
+        retry: the retry policy that the run keeps, even if its schedule is edited.
+        not_before: the earliest time at which a worker can be given the run.
         events: newest first, up to 1,000.
-        has_older_events: present if there are more, which GET /v1/events lists.
+        has_older_events: present if `events` is incomplete. `GET /v1/events` lists them all.
         unknown_because: explanation of an uncertain outcome; null otherwise.
         waits_for: why a Pending run is waiting; null in other states.
         waiting: `waits_for` as a code and fields.
         uncertainty: `unknown_because` as paragraphs.
         process_exited: present if the last attempt awaits an attestation, but its own process is known to be dead.
-        uncertainty_summary: `uncertainty` without the check to make before an attestation; omitted if that is empty.
+        uncertainty_summary: `uncertainty` without the advice on what to check before you attest; omitted if that is empty.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
         never_launched: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no
@@ -373,22 +374,22 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
         may_be_complete: present if the run is not Succeeded although its work reported success, was in flight or is
             resolved as done, so that a rerun needs `succeeded`.
-        repeats: present if a rerun needs `succeeded`, because it would repeat work that is `partly_done`, that a
-            `manual_run` has done or is doing, or that of a `dependant`'s manual run.
+        repeats: present if a rerun needs `succeeded`, with the reason: the work is `partly_done`, a `manual_run` has
+            done or is doing it, or it would repeat a `dependant`'s manual run.
         definition_changed: present if its schedule's target, pool, group, `retry`, `on_unknown` or `idempotent` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
         pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
         blocks_group: present if it is Unknown or Cancelling, and no other work of its group can start.
-        dependants: the schedules that a successful rerun would concern; omitted if there are none.
+        dependants: the schedules that run after it, and whether a rerun's success starts each; omitted if there are none.
         still_running: present if a worker lists an attempt as running that was attested, or lost in a restore.
         idempotent: the setting that applies to it, if any.
         will_retry: present if it is idempotent, and is retried once its Unknown attempt is attested.
         verdict: present if it has finished: `never_launched`, `may_have_run` or `succeeded`.
         caution: present if it ended without success, and running it again may repeat an effect.
-        reasons: the evidence for the verdict, as rows; omitted if there are none.
-        awaits_run: present while that run is unfinished, and has the parameters of this work or of a dependant that its
-            success starts. Its effects may not show yet, so wait for its result before a rerun.
-        mark: for a rerun or redelivery that relies on this response; present if it has finished.
+        reasons: the evidence for `verdict`, one row per fact; omitted if there is none.
+        awaits_run: the ID of an unfinished run with the same parameters as this work, or as a dependant that this work
+            starts. Its effects may not show yet, so wait for its result before a rerun.
+        mark: present if it has finished. Send it with a rerun or redelivery, which is then refused if the run has changed.
     """
 
     not_before: str
@@ -432,7 +433,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
 
     @property
     def errors(self) -> list[str]:
-        """The distinct errors of the attempts that launched, oldest first; none if the run's result says as much.
+        """The distinct errors of the attempts that launched, oldest first; empty if they add nothing to the result.
 
         The last alone could mislead: an attempt may time out after its effect, and its retry then be refused.
         """
@@ -483,13 +484,13 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     """Body of POST /v1/rerun.
 
     Attributes:
-        succeeded: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
-            It also overrides `resolved_done`, `partly_done` and `repeats_manual_run`.
+        succeeded: rerun it even if its work reported success, also after a cancellation, timeout or attestation. It
+            also lifts the refusals with the codes `resolved_done`, `partly_done` and `repeats_manual_run`.
         despite_evidence: why the job has stopped although the last report shows it alive.
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
         timeout_ms: how long each later attempt of the run may take, in place of the timeout that it was created with.
         current: give the run its schedule's current definition, in place of the one that it was created with.
-        mark: of the offered action. The request is refused with `outdated` if its work has changed since.
+        mark: from the suggested action or preview. If the work has changed since, the request is refused with `outdated`.
     """
 
     run_id: RunId
@@ -519,7 +520,7 @@ class RunMoved(Decided):
     Attributes:
         warnings: why a rerun or retry cannot start, that a rerun keeps an earlier definition, that another run may
             have done its work, or that a dependant is newer than the occurrence; omitted if there are none.
-        dependants: the schedules that the success of a rerun concerns; omitted if there are none.
+        dependants: the schedules that run after it, and whether a rerun's success starts each; omitted if there are none.
     """
 
     run_id: str

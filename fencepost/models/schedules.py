@@ -40,10 +40,10 @@ class BlockedForm(Struct, frozen=True):
     """A condition that blocks a schedule until an operator resolves it.
 
     Attributes:
-        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its target, or the state of
-            the schedule or cluster.
+        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its work, `frozen` if the
+            cluster is, or else the schedule's state. A `shadow` schedule only records its times.
         run_id: the blocking run, if any.
-        says: explanation, with the command that resolves the condition.
+        says: why the schedule cannot run, with the CLI command that fixes it.
         summary: the explanation alone.
         command: the command alone, if there is one.
     """
@@ -59,7 +59,7 @@ class ShiftFields(Struct, frozen=True, kw_only=True):
     """Where `shift` moves an occurrence.
 
     Attributes:
-        shifted_to: present if it is due at this time instead of `at`.
+        shifted_to: present if `shift` moves it to a business day, so that it is due at this time instead of `at`.
         shifted_local: the same time in the schedule's time zone.
     """
 
@@ -71,8 +71,9 @@ class PlannedForm(ShiftFields, frozen=True):
     """A planned occurrence.
 
     Attributes:
-        rule: the special case that applies, if any. While new times wait for their cutover, it is `former_time` for the
-            occurrences before that, and `cutover` for the first one after it.
+        at: the scheduled time in UTC. `local` is the same time in the schedule's time zone.
+        rule: what affects it, if anything: `gap` or `fold` (a clock change), `excluded`, `shift` or `jitter`. If an edit
+            of the times has yet to take effect, the old times have `former_time`, and the first new one has `cutover`.
     """
 
     at: str
@@ -84,10 +85,10 @@ class ExplainedForm(PlannedForm, frozen=True):
     """A planned or skipped occurrence, with the reason.
 
     Attributes:
-        skipped: `dst_gap`, `excluded`, `no_business_day`, `shift_removed`, `earlier_definition`, `period_held`,
-            `period_omitted` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it waits and
-            may run later.
-        because: explanation of the rule that applied; null if none did.
+        skipped: why it will not run, or null: `dst_gap` (a clock change), `excluded`, `no_business_day`,
+            `shift_removed`, `earlier_definition`, `period_held` (`once` allows no second run), `period_omitted` or a
+            `why` of `BlockedForm`. With `frozen` and `no_task` it waits and may run later.
+        because: why it is skipped or moved, in words; null if no special case applies.
         starts: start time including jitter, if the schedule has any.
     """
 
@@ -101,10 +102,10 @@ class UpcomingForm(Struct, frozen=True):
 
     Attributes:
         every_s: its interval, if it has one.
-        at: during a freeze, the latest occurrence that unfreezing now would start, if any.
-        skipped: see `ExplainedForm`, also for `because`.
+        at: its next occurrence. If the cluster is frozen, the latest occurrence that unfreezing now would start, if any.
+        skipped: why the occurrence will not run, as a code of `ExplainedForm`, or null. `because` has the reason in words.
         starts: during a freeze, the number of occurrences that unfreezing now would start.
-        blocked_by: the unfinished run that holds the schedule's overlap slot.
+        blocked_by: the schedule's unfinished run that this occurrence would overlap, if any.
         shifted_to: present if `shift` makes it due at this time instead of `at`.
     """
 
@@ -128,16 +129,16 @@ class WhyForm(Struct, frozen=True):
     """The outcome of one occurrence.
 
     Attributes:
-        what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
-            `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will
-            have one; `blocked` if something is in its way; `waits` while a run of the schedule that it runs after has
-            not ended; `cutover` for the time after which a change of times takes effect.
+        what: the state of the occurrence's run, or else why it has none. It was skipped (a skip reason, `pruned`,
+            `before_definition`, `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`), is still
+            to run (`due`, `planned`), is `blocked`, or `waits` for a run of its upstream. `cutover` marks when an edit
+            of the times takes effect.
         run_id: its run, or the blocking run; null if there is neither.
         says: explanation, with a suggested command.
         launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
             while that is undecided.
         resolution: present if a person has resolved it.
-        period: that of its run, under `once`.
+        period: the day or other period that its run counts for under `once`.
         shifted_to: present if `shift` moved its run, or will move it, from `at` to this time.
     """
 
@@ -183,7 +184,7 @@ class PauseForm(Struct, frozen=True):
     """The request that disabled a schedule.
 
     Attributes:
-        because: its stated reason; null if it had none, or the credential may not read evidence.
+        because: its stated reason; null if it had none, or the credential may not read job output.
     """
 
     at: str
@@ -195,10 +196,11 @@ class AwaitingUpstreamForm(Struct, frozen=True, kw_only=True):
     """The occurrences of a dependant that start when an unfinished run, anywhere up its chain, succeeds.
 
     Attributes:
+        count: how many occurrences wait for a run of a schedule that this one runs after.
         has_more: the search stopped at a limit, so `count` is a lower bound.
         latest: when the latest of them was due.
-        upstream: NAMESPACE/NAME of the schedule that the latest waits for.
-        run_id: that schedule's run.
+        upstream: NAMESPACE/NAME of the schedule that the latest of them waits for.
+        run_id: the unfinished run of that schedule.
     """
 
     count: int
@@ -229,7 +231,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         endpoint: destination of a webhook or remote job.
         task: name of the Python task.
         planned_runs: how many occurrences count toward `max_runs`.
-        anchor: start time of the interval.
+        anchor: the time from which the intervals of `every_s` are counted.
         attempts: maximum number of launches; null for no limit.
         next: next occurrence that will run; null if the schedule is blocked or has none left.
         blocked: the condition that blocks it, if any.
@@ -242,20 +244,20 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         periods: present if the request names this schedule, and it has `once`: those of its last 12 periods that have
             an occurrence or a run, newest first.
         next_period: present beside `periods` if a later period has an occurrence: the first such period.
-        planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
+        planned_until: every occurrence up to this time has been recorded, as a run or as skipped.
         pruned_until: runs and skips up to this time may have been pruned.
-        slot_run_id: the run that owns the overlap slot.
+        slot_run_id: the unfinished run that a new occurrence would overlap, if any.
         held: it is disabled, and its runs wait until it is enabled.
         pause: who disabled it and why, while it is disabled and the audit log has that event.
         recent: states of its latest occurrences, oldest first, excluding intentional skips.
         source: where it was last applied from, if that was recorded.
-        set: the name of its set, if it has one.
-        source_name: the file or module that it belongs to, if it has no set.
+        set: the group name that it was applied under with `--set`, if any.
+        source_name: the file or module that declares it, unless it was applied with `--set`.
         required_by_default: present if it is required without declaring that.
-        default_window: present if it sets no catch-up window, so that `catch_up.window_s` is only the default hour.
-            Under `hour_unless_queued`, a wait behind Active runs does not count. Under `next_occurrence`, a run may
-            also start until the next one is due.
-        cutover: present while its new times wait, because they would add a run to a period or take one away.
+        default_window: present if it sets no `catch_up.window_s`, so that a run may start an hour late. Under
+            `hour_unless_queued`, a wait behind Active runs does not count. Under `next_occurrence`, a run may also
+            start until the next one is due.
+        cutover: present while an edit of its times is postponed, so that no day or other period gains or loses a run.
     """
 
     # These settings are redeclared without their defaults, so that they are always sent.
@@ -305,7 +307,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
 
     @property
     def latest_start(self) -> str | None:
-        """Describe the default catch-up window, if that applies."""
+        """How late a run may still start, in words; None if the schedule sets its own catch-up window."""
         return _LATEST_STARTS[self.default_window] if self.default_window else None
 
 
@@ -315,10 +317,10 @@ class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
     Attributes:
         overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
         params: values of the schedule's parameters; integers and booleans may be given as strings.
-        force: run even if the schedule's `once` would refuse it. This requires the parameter `because`.
-        period: under `once`, the period whose work the run does, such as `2027-05`. Its job receives the scheduled time
-            of that period's occurrence.
-        dry_run: report what the schedule's `once` would make of the run, without starting it.
+        force: run even if `once`, the schedule's limit of one run per period, refuses it. This requires `because`.
+        period: if the schedule has `once`, the period whose work the run does, such as `2027-05`. Its job receives the
+            scheduled time of that period's occurrence.
+        dry_run: start nothing, and report which period of `once` the run would take, or why it would be refused.
     """
 
     overlap: Literal["allow"] | None = None
@@ -332,12 +334,12 @@ class TriggerPreview(Struct, frozen=True, kw_only=True):
     """The result of a trigger's dry run, which changes nothing. Without `once`, its fields are null.
 
     Attributes:
-        period: the label of the period that the run would take.
-        due: the time of that period's occurrence.
-        shifted_to: when that occurrence is due instead, if `shift` moves it.
-        refusal: the code with which the trigger would be refused for its period, if any.
+        period: the day or other period of `once` that the manual run would count for, such as `2027-05`.
+        due: when that period's regular run is scheduled.
+        shifted_to: when that regular run is due instead, if `shift` moves it to a business day.
+        refusal: the error code with which `once` would refuse the manual run, if it would.
         problem: the cause of that refusal, as a clause.
-        held_by: the run that holds the period, if one does. It may have been pruned.
+        held_by: the run that has already taken the period, if any. It may have been pruned.
     """
 
     dry_run: Literal[True] = True
@@ -358,10 +360,10 @@ class Triggered(Decided):
         blocked_by: the unfinished run that blocked it.
         cancelled: runs that are being cancelled in its favor.
         displaced: queued runs that it replaced.
-        queued_behind: present if it cannot start yet, because this run of the schedule must finish first.
-        replaces: under `once`, the time of the occurrence whose work it does; omitted if there is none.
+        queued_behind: the ID of another run of the schedule, if that must finish before the new run can start.
+        replaces: under `once`, the time of the scheduled occurrence whose work this run does; omitted if there is none.
         shifted_to: present if `shift` makes that occurrence due at this time instead.
-        warnings: that the schedule has unsettled work, such as a retry that waits; omitted if there are none.
+        warnings: sentences on the schedule's other open work, such as a retry that waits; omitted if there are none.
     """
 
     run_id: str
@@ -390,9 +392,9 @@ class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_de
     """Body of POST /v1/disable.
 
     Attributes:
-        until: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
+        until: when to resume, in RFC 3339, UTC by default. Occurrences during the pause are not run afterwards.
         hold: also keep its runs, retries and backfills from starting until it is enabled. Running jobs continue.
-        withdrawn: its file or code no longer declares it, so the pause is not taken for a forgotten one.
+        withdrawn: you removed the schedule from its file or code, so the pause is not taken for a forgotten one.
     """
 
     until: str | None = None
@@ -405,11 +407,11 @@ class ScheduleSwitched(Decided):
 
     Attributes:
         unchanged: it was already in this state.
-        pending_runs: how many of `open_runs` wait for their first or next attempt.
+        pending_runs: how many of its unfinished runs (`open_runs`) wait for their first or next attempt.
         held: none of its runs starts until it is enabled.
-        replaced_until: the end that the pause had before, or null if it had none; omitted unless this changed that end.
-        skipped: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted if none.
-        notes: the pause that this replaces, and the required work that it stops or has left outstanding, in sentences.
+        replaced_until: present if this request changed the end of an existing pause: the earlier end, or null for none.
+        skipped: if it runs after another schedule, any occurrences that the pause left out. A plain backfill runs them.
+        notes: sentences on any earlier pause that this replaces, and the required work that it stops or left outstanding.
         warnings: work that may run twice now that the schedule is enabled, in sentences.
     """
 
@@ -431,7 +433,7 @@ class ScheduleDeleted(Decided):
 
     Attributes:
         unchanged: it was already deleted.
-        pending_runs: how many of `open_runs` wait for their first or next attempt.
+        pending_runs: how many of its unfinished runs (`open_runs`) wait for their first or next attempt.
         notes: the required work that this stops, in sentences.
     """
 
@@ -457,12 +459,12 @@ class BackfillBody(
             whole day in the schedule's zone.
         last: end of the range, inclusive; written like `from`. Today's date ends now.
         dry_run: report the effect on each occurrence without changing anything.
-        include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
-        force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
-            It also runs those beyond `max_runs`. It overrides the holder of a period of `once` only if `from` equals
-            `to`.
-        succeeded: like `force`, and even if a manual run did their work, or it succeeded in lost history.
-        mark: of the offered action. The request is refused with `outdated` if its work has changed since.
+        include_skipped: also run skipped occurrences that never launched, unless skipped on purpose, as by `exclude`.
+        force: also run occurrences that may have run: their records were deleted or lost in a restore, or an earlier
+            definition covered them. Also run those beyond `max_runs`. If `from` equals `to`, also ignore the limit of
+            `once` on its period.
+        succeeded: like `force`, and even if a manual run did their work, or a restore lost the record of their success.
+        mark: from the suggested action or preview. If the work has changed since, the request is refused with `outdated`.
     """
 
     first: str
@@ -495,12 +497,14 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         creates: the occurrences that would get a run, oldest first.
-        before_creation: how many of them predate the schedule.
-        may_have_run: how many of them need `force`, because they may already have run.
-        mark: for a backfill that relies on this response.
-        verdict: as in a run's details; omitted if the range has nothing to examine.
-        reasons: its evidence, as rows; omitted if there are none. The last of `warnings` has them in words.
-        awaits_run: as in a run's details.
+        left: the occurrences that would not run, each with the reason.
+        before_creation: how many of `creates` are from before the schedule existed.
+        unresolved: skipped occurrences that cannot be run, because their exact times are no longer known.
+        may_have_run: how many of `creates` need `force`, because they may already have run.
+        mark: send it with the real backfill, which is then refused if the work has changed since this preview.
+        verdict: `never_launched`, `may_have_run` or `succeeded`; omitted if the range has nothing to examine.
+        reasons: the evidence that the work may have run; omitted if there is none. The last of `warnings` has it in words.
+        awaits_run: the ID of an unfinished run that may be doing the same work. Wait for its result first.
     """
 
     dry_run: Literal[True] = True
@@ -527,7 +531,13 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
 
 
 class Backfilled(Decided):
-    """The created runs and the omitted occurrences."""
+    """The created runs and the omitted occurrences.
+
+    Attributes:
+        runs: the IDs of the new runs. `before_creation` counts those for times before the schedule existed.
+        left: the occurrences that got no run, with reasons. `unresolved` has skipped ones whose exact times are lost.
+        may_have_run: how many of the new runs needed `force`, because their work may already have run.
+    """
 
     schedule_id: str
     runs: list[str]

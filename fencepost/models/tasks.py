@@ -13,7 +13,7 @@ class JobCount(Struct, frozen=True):
 
     Attributes:
         is_capped: counting stopped at a limit, so there may be more.
-        hourly: by the hour in which they finished, starting at `since`; empty for unfinished and resolved jobs.
+        hourly: the jobs that finished in each hour, from `TaskForm.since` on; empty for unfinished and resolved jobs.
     """
 
     count: int
@@ -29,7 +29,7 @@ class TaskFailure(Struct, frozen=True, kw_only=True):
 
     Attributes:
         state: Pending or Active if the job is being retried. The other fields then describe its failed attempt.
-        error: as in `JobForm`.
+        error: the exception, or the last line of the response; null if the caller may not read job output.
     """
 
     run_id: str
@@ -47,7 +47,7 @@ class TaskForm(Struct, frozen=True, kw_only=True):
     Attributes:
         task: the task's name, or `endpoint:NAME` for webhooks.
         since: 24 hours ago, rounded down to the minute.
-        interrupted: Quiesced.
+        interrupted: the jobs that stopped without a result (Quiesced).
         expired: Skipped, because they missed their deadline.
         waiting: Pending, also for a retry.
         running: Active or Cancelling.

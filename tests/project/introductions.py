@@ -10,9 +10,10 @@ order of evaluation.""",
     "reference/cautions.md": """\
 # Verdicts and evidence in JSON
 
-An outstanding item, its `action`, a finished run's details and the previews of a rerun or backfill each have a \
-[verdict](../jobs/run-work-again.md#verdicts). Its evidence is in `reasons`. Each row has a code from the table \
-below, its facts, and its sentence as `text`. The wording may change, and later releases may add codes.
+Before a script runs work again, it can read Fencepost's [verdict](../jobs/run-work-again.md#verdicts) on whether \
+that work has already run. The verdict is in the JSON of outstanding work and its suggested `action`, of a finished \
+run, and of a dry run of a rerun or backfill. The field `reasons` lists the evidence. Each row has a `code` from the \
+table below, details such as a run's ID, and a sentence in `text`. The wording may change, and later releases may add codes.
 
 | Field | Value |
 |---|---|
@@ -24,9 +25,9 @@ below, its facts, and its sentence as `text`. The wording may change, and later 
 
 `status`, `top`, `doctor`, the console, \
 [notifications](../jobs/notifications.md#conditions) and the metric `fencepost_condition` all show the same list of \
-[conditions](glossary.md#failures). `status` prints "No action needed" only if the list has nothing but `info` entries, none of them is `failing`, and no work [awaits a decision](decisions.md). \
-Programs read `conditions` in \
-`fencepost status --json`. In `GET /v1/status`, only the owner includes those of workers, clocks and waiting work.
+[conditions](glossary.md#failures). `status` prints "No action needed" only if every condition has the severity `info`, none of them is the condition `failing`, and no work [awaits a decision](decisions.md). \
+Programs read the field `conditions` of \
+`fencepost status --json`. If you call `GET /v1/status` yourself, ask the owner: other voters omit the conditions of workers, clocks and waiting work.
 
 | Severity | Meaning | `doctor` |
 |---|---|---|
@@ -37,7 +38,7 @@ Programs read `conditions` in \
 A condition that reports an application's failed work is a note in `doctor`, whatever its severity. \
 `doctor --strict` fails on it.
 
-A condition can be marked as a [symptom](alerts.md#symptoms) of another. \
+A condition that another one explains is marked as its [symptom](alerts.md#symptoms). \
 A credential that is limited to some namespaces sees only their conditions and those of the cluster.""",
     "reference/http-routes.md": """\
 # HTTP routes and schemas
@@ -56,7 +57,7 @@ These are the public names of `fencepost` and `fencepost.testing`; `help()` prin
 encoded](python-tasks.md#how-the-client-encodes-arguments). The clients are typed and import no server or Linux-only \
 code, but are tested on Linux only.
 
-A `Duration` is a `timedelta`, seconds or text such as `"1h30m"`, rounded up to the API's unit, and is also accepted in `retry` and other \
+A `Duration` is a `timedelta`, seconds or text such as `"1h30m"`, rounded up to the setting's unit (seconds or milliseconds). It is also accepted within `retry` and other \
 settings. A `datetime` needs a time zone. In results, times are RFC 3339 strings, an absent field is \
 `msgspec.UNSET`, and `state` is a `Literal`, so a strict type checker catches a misspelled state.""",
     "reference/timing.md": """\

@@ -89,7 +89,7 @@ class SharedDefaults(Struct, frozen=True, forbid_unknown_fields=True):
     """The values of the unset fields that one argument omits.
 
     Attributes:
-        classes: for each class of model, the JSON text of its defaults by field.
+        classes: for each Pydantic model class in a task's argument, the JSON text of its defaults by field.
         objects: an index into `classes` for each JSON object in the argument, depth first and by sorted key.
         computed: for each of `classes`, the unset fields whose values are in the argument, because a factory made them.
     """

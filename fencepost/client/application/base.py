@@ -49,10 +49,10 @@ class BaseClient[Pool](ABC):
         """Validate the settings, or raise `ConfigError`. Connections open on first use.
 
         Args:
-            urls: base URLs of one cluster's consoles or management listeners.
+            urls: base URLs of one cluster's web consoles, or of its voters' management API.
             ca: a PEM file or TLS context for https URLs; by default the system's CAs are trusted.
             timeout: how long each call is retried. Beyond 100 concurrent calls, the others wait in order. That wait
-                counts only while the cluster is unavailable.
+                counts toward the timeout only while the cluster is unavailable.
         """
         try:
             bases = tuple(map(parse_base_url, [urls] if isinstance(urls, str) else urls))
@@ -82,8 +82,8 @@ class BaseClient[Pool](ABC):
         """Create a client from the environment, or raise `ConfigError`.
 
         It reads `FENCEPOST_CLIENT_SECRET`, or the file that `FENCEPOST_CLIENT_SECRET_FILE` or `FENCEPOST_CONFIG` names,
-        once. Without these, a task under `fencepost dev` or `up` gets the cluster that runs it. A task that
-        `fencepost.testing` runs always gets the test's cluster.
+        once. If none is set, a task under `fencepost dev` or `up` gets a client for the cluster that runs it. A task
+        that `fencepost.testing` runs always gets the test's cluster.
         """
         if (cluster := current_test_cluster()) is not None:
             return cluster.client_from_env(cls, timeout)

@@ -69,7 +69,7 @@ class BatchError(ClientError):
 
     Attributes:
         jobs: the handles of the others, by ID.
-        errors: by ID, what `submit` would have raised. Repeating the call cannot resolve an `OutcomeUnknown` here.
+        errors: by job ID, what `submit` would have raised. An `OutcomeUnknown` among them stays so if you repeat the call.
     """
 
     def __init__(

@@ -26,11 +26,10 @@ class BaseJob[ClientT: BaseClient[Any]]:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
-        warnings: why no worker could start the job when it was created, defaults of its task that it lacks, or that
-            its ID belongs to a job that ended without success.
-            Each is also logged once, to `fencepost.client`.
-        state: as of that submission; None for a handle from `job`. `status` fetches the current one.
-        at: the due time in RFC 3339, likewise. Submitting an existing job again does not change it.
+        warnings: problems found at submission: no worker can start the job, it lacks defaults that its task declares,
+            or its ID belongs to a job that ended without success. Each is also logged once, to `fencepost.client`.
+        state: the state at submission; None for a handle from `Client.job`. `status` fetches the current one.
+        at: the due time in RFC 3339; None like `state`. Submitting an existing job again does not change it.
         _existed: a submission returned this handle, so a missing job may have run.
     """
 

@@ -35,8 +35,8 @@ class NewJob(Generic[T_co]):
     """A job for `Client.submit_many` that has its own time or group, or names its task. The fields are those of `Client.submit`.
 
     Attributes:
-        delay: replaces the batch's `delay` and `at`, as does `at`.
-        group: replaces the batch's.
+        delay: this job's own delay. Either it or `at` replaces both the `delay` and the `at` given to `submit_many`.
+        group: replaces the `group` given to `submit_many`.
     """
 
     task: TaskCall[T_co] | str

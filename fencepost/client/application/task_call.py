@@ -51,18 +51,18 @@ def call[**P, T](task: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **
 @overload
 def call[**P, T](task: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall[T]: ...
 def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
-    """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is sent.
+    """Pair a `@task` function with its arguments, except `run`, for a job or schedule. Nothing is sent.
 
-    The task receives values equal to those that the arguments have now, except that a tuple may arrive as a list. To
-    check that, they are converted as on a worker, which runs the validators of their types.
+    The task will receive values equal to those that the arguments have now, except that a tuple may arrive as a list.
+    `call` checks that by converting them as a worker would, so the validators of their types run here too.
 
-    A function with several names is called by that of its outermost `@task`. Arguments are sent by name.
-    Defaults are not sent, so those of the worker's version apply. Nor is a sentinel that is its parameter's default.
+    If a function has several `@task` decorators, the outermost one's name is used. Arguments are sent by name. For one
+    that you omit, or set to a sentinel that is its default, the default in the worker's code applies.
 
     Raises:
         TypeError: the function is not registered, or it would reject an argument, or receive it changed.
         ValueError: the arguments exceed 64 KiB, or hold a number that cannot be stored, such as NaN.
-        ImportError: the type of the first parameter, or of one that is passed, needs a lazy import that fails.
+        ImportError: the annotation of the first parameter, or of one that you pass, needs a lazy import that fails.
     """
     name, function = _find_task(task)
     if error := dropped_decorator_error(name, task):

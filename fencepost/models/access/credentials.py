@@ -19,12 +19,12 @@ class CredentialForm(Struct, frozen=True, kw_only=True):
     Attributes:
         namespaces: namespaces that it may access; null for all.
         pools: pools that a worker may serve; null for all.
-        targets: target patterns that it may schedule, such as `task:billing.*`; null for all.
+        targets: patterns of the work that the credential may schedule, such as `task:billing.*`; null for all.
         rate_limit: changes per second; null for the default.
         added: creation time; null if it is defined in the voters' configuration files.
-        by: principal that added it; null if it is defined in the configuration files.
+        by: who added it; null if it is defined in the configuration files.
         joined: when the current token was activated; null before the first join or if defined in the files.
-        older_until: when the previous token expires; null if there is none.
+        older_until: after a rotation, when the previous token expires; null if there is none.
         invitation: `open` until `invited_until`, `ended` if it expired unused, `used`, or `contested` if a second host
             presented it. Null if the credential is defined in the files.
         open_attempts: the worker's unfinished attempts; null for other roles.
@@ -49,8 +49,8 @@ class AddCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
     """Body of POST /v1/credentials/add.
 
     Attributes:
-        invitation: hex SHA-256 of the single-use invitation secret.
-        targets: target patterns that it may schedule, such as `task:billing.*`; null for all.
+        invitation: hex SHA-256 of a secret that you generate. The new user or host redeems it once, at `POST /v1/join`.
+        targets: patterns of the work that the credential may schedule, such as `task:billing.*`; null for all.
         rate_limit: changes per second; null for the default.
     """
 
@@ -100,7 +100,7 @@ class Revoked(Decided):
     """The credential, or its previous token, is revoked.
 
     Attributes:
-        had_older: whether a previous token existed; present only if `older` was requested.
+        had_older: present if the request set `older` to revoke only the token from before a rotation: whether one existed.
         open_attempts: the worker's unfinished attempts; null for other roles.
         uninvited: credentials whose pending invitations were issued by this one and are now void.
         let_in: credentials that joined through this one's invitations; they remain valid.

@@ -23,9 +23,9 @@ class LikeJob(Struct, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         at: when it was due.
-        mark: for its rerun. It changes whenever the job does.
-        arguments: the first 300 characters of its task's arguments as JSON; null if the item has no `call`.
-        has_other_errors: its output differs from the item's, but only in what identifies the job.
+        mark: send it with this job's rerun, which is then refused if the job has changed meanwhile.
+        arguments: the first 300 characters of its arguments as JSON; null if its `DecisionForm` has no `call`.
+        has_other_errors: its output differs from that of the `DecisionForm`, but only in what identifies the job.
     """
 
     run_id: str
@@ -37,28 +37,28 @@ class LikeJob(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class DecisionForm(Struct, frozen=True, kw_only=True):
-    """A run, or a range of skipped occurrences, that awaits a decision. With `brief`, `group` to `call` are empty.
+    """A run, or a range of skipped occurrences, that awaits a decision. `brief` empties the fields `group` to `call`.
 
     Attributes:
         cause: why it is listed; see `fencepost docs reference/decisions`. Clients must tolerate unknown causes.
-        schedule: its name; null for a one-off job.
+        schedule: the schedule's name; null for a one-off job.
         job_id: null for a schedule.
-        task: null for other targets.
+        task: the Python task; null for other work.
         endpoint: null unless it is a webhook.
-        run_id: null for a range.
+        run_id: null for a range of skipped occurrences, of which there are `count`.
         at: when it was due or triggered; the first occurrence of a range.
         until: the last occurrence of a range; otherwise the same as `at`.
         state: of the run; `Skipped` for a range.
         reason: reason code for the state.
         revision: changes whenever the work or its resolution does.
         upstreams: NAMESPACE/NAME of the schedules that it runs after, nearest first.
-        group: an opaque key. One answer may cover several items only if they have the same one.
+        group: an opaque key. Apply one decision to several items only if they have the same key.
         errors: the distinct errors of the attempts that launched, whole and oldest first.
-        advice: its cautions, and the commands that run and resolve it. It has these even if it is not required.
+        advice: the commands that run or resolve the work, with any warnings, even if the work is not required.
         run: the run's details, whose `events` omit the routine steps of an attempt; null for a range.
-        skip: the listed part of a range; null for a run.
+        skip: the skipped occurrences that this item covers; null for a run.
         call: a one-off job's task with its arguments; null for a credential that may not read them.
-        alike: with `fold`, the further jobs for which it stands. Its `count` and its commands do not cover them.
+        alike: with `fold=true`, other jobs that ended in the same way. This item's `count` and commands do not cover them.
     """
 
     cause: str

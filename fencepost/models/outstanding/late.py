@@ -10,18 +10,18 @@ class LateGroupForm(Struct, frozen=True, kw_only=True):
         name: the schedule, or the jobs' task or `endpoint:NAME`.
         schedule_id: null for one-off jobs.
         has_more: counting stopped at `count`.
-        since: when the first became late. `run_id` and `waits_for` describe that one.
-        latest: when the last that was found did.
-        run_id: its run, or the upstream run that it waits for; null if there is neither.
-        waits_for: what holds it up, to follow the words "It waits for".
+        since: when the first of these runs became late. `run_id` and `waits_for` describe that one.
+        latest: when the most recent of those counted became late.
+        run_id: the first late run, or the upstream run that it waits for; null if there is neither.
+        waits_for: what holds it up, as a phrase that completes "It waits for".
         upstream: the schedule of that upstream run.
-        task: of that run; null for other targets.
-        pool: of that run.
-        state: of that run, if the others that were examined have the same state and schedule; otherwise null.
-        worker: of that run's last attempt.
-        job_id: of `run_id`; null for a schedule.
-        is_by_default: they are one-off jobs that are required only by default.
-        has_reminders: false if the work is required only by default, and has no `once`.
+        task: the Python task of `run_id`; null for other work.
+        pool: the pool of `run_id`.
+        state: the state of `run_id`, if the others that were examined have the same state and schedule; otherwise null.
+        worker: the worker of the last attempt of `run_id`.
+        job_id: the one-off job that `run_id` belongs to; null for a schedule.
+        is_by_default: they are one-off jobs that count as required without declaring `required`.
+        has_reminders: an open alert is sent again daily; false if the work is required only by default, without `once`.
     """
 
     namespace: str
@@ -48,15 +48,16 @@ class UnknownGroupForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: the schedule, or the jobs' task.
-        run_id: the run that was claimed last.
-        claimed_at: when that was.
-        worker: its worker; empty if a restore lost that.
-        pool: of that run.
-        blocked_groups: how many groups have no free slot, and one that these runs hold.
-        group_names: the first of those.
-        job_id: of `run_id`; null for a schedule.
-        is_by_default: they are one-off jobs that are required only by default.
-        has_reminders: false if the work is required only by default, and has no `once`.
+        count: how many of its required runs have an unknown outcome, and await attestation.
+        run_id: the run that was assigned to a worker last.
+        claimed_at: when that run was assigned.
+        worker: the worker of that run; empty if a restore lost the record.
+        pool: the pool of that run.
+        blocked_groups: how many groups of jobs, such as customers, can start nothing because these runs hold a slot.
+        group_names: the names of the first few of those groups.
+        job_id: the one-off job that `run_id` belongs to; null for a schedule.
+        is_by_default: they are one-off jobs that count as required without declaring `required`.
+        has_reminders: an open alert is sent again daily; false if the work is required only by default, without `once`.
     """
 
     namespace: str

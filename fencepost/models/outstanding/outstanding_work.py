@@ -33,18 +33,18 @@ class OutstandingForm(Struct, frozen=True, kw_only=True):
         state: of the run; `Skipped` for a range.
         reason: reason code for the state.
         verdict: `never_launched`, `may_have_run` or `succeeded`. Treat any other as `may_have_run`.
-        may_have_run: this work, or other work that its command runs, was cut off, or another run may have done it. It is
-            false after an ordinary failure, which only `verdict` and the caution show.
+        may_have_run: this work, or other work that `action` starts, was cut off, or another run may have done it. It is
+            false after an ordinary failure, which may also have had an effect, so check `verdict` too.
         note: what to know or do first, in full sentences, including the caution of `action`; may be empty.
-        resolve_command: records that it was done; null while it cannot be resolved, or its upstream is running.
-        action: the command that runs it, with its caution and mark; absent if it cannot run now, needs an override or a
-            choice between two definitions, or another item of the list has the same command.
+        resolve_command: the CLI command that records it as done; null while it cannot be resolved, or its upstream runs.
+        action: the suggested command that runs it. Absent if it cannot run now, needs an override such as `force`,
+            needs your choice between an old and a new definition, or has the same command as another item of the list.
         reasons: the evidence for the verdict, as rows, also if there is no `action`.
         guidance: the part of `note` that says why it cannot run, or what running it does.
         next_step: the part of `note` that names commands.
-        params: of a manual run, in lists; absent if the caller may not read its evidence.
-        arguments: if another run holds its period of `once`; absent if the caller may not read them.
-        holder_arguments: those of that run; absent also if it was pruned.
+        params: in lists, the parameters of a manual run; absent if the caller may not read job output.
+        arguments: its arguments, if another run has taken its period under `once`; absent if the caller may not read them.
+        holder_arguments: the arguments of that other run; absent also if it was pruned.
     """
 
     namespace: str
@@ -121,17 +121,17 @@ class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
     Attributes:
         name: the schedule, or the jobs' task or `endpoint:NAME`.
         schedule_id: null for one-off jobs.
-        stage: `ended` if they wait for a person's decision, `upstream` for the schedule that they run after, `unknown`
-            for an attestation, and `rerunning` for their own rerun or backfill.
-        latest: the one that joined the group last, preferring the jobs that declare `required`.
-        revision: at which it did.
-        upstream: for `upstream`, the schedule whose own problem keeps `latest` from running.
+        stage: what these occurrences wait for: a person's decision (`ended`), the schedule that they run after
+            (`upstream`), an attestation (`unknown`), or their own rerun or backfill (`rerunning`).
+        latest: the occurrence that joined the group last, preferring the jobs that declare `required`.
+        revision: the audit log's revision at which `latest` joined the group.
+        upstream: in the stage `upstream`, the schedule whose own problem keeps `latest` from running.
         upstream_task: that schedule's task.
         upstream_problem: `outstanding`, `unhealthy`, or `running` if it is at work on that occurrence again.
-        worker: for `unknown`, the worker of `latest`, unless that was released.
+        worker: in the stage `unknown`, the worker of `latest`; null if `on_unknown = "release"` has released the run.
         is_under_review: a person attested `latest` a short while ago, so it does not page yet.
-        is_by_default: they are one-off jobs that are required only by default.
-        has_reminders: false if the work is required only by default, and has no `once`.
+        is_by_default: they are one-off jobs that count as required without declaring `required`.
+        has_reminders: an open alert is sent again daily; false if the work is required only by default, without `once`.
         since: when the first of them became outstanding; null if that is no longer on record.
         run: how `latest` ended; null for a range.
     """
@@ -158,7 +158,7 @@ class UnfinishedForm(Struct, frozen=True, kw_only=True):
     """The required runs that have no result yet, and so are neither done nor outstanding.
 
     Attributes:
-        count: Pending, Active, Cancelling or Unknown.
+        count: how many required runs are Pending, Active, Cancelling or Unknown.
         unknown: how many of them are Unknown.
         is_capped: the search stopped at a limit, so there may be more.
     """

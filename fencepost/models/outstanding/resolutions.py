@@ -45,10 +45,10 @@ class ResolutionForm(Struct, frozen=True):
 
     Attributes:
         outcome: `done` or `not_needed`.
-        by: the name of the credential that decided, or `run ID` if that run's success settled it under `once`.
-        because: the stated reason; null if the caller may not read evidence.
-        contradiction: what a worker reported afterwards against the outcome: `succeeded`, `failed`, `not_started` or
-            `alive`. Null if nothing contradicts it.
+        by: the credential that decided, or `run ID` if that run succeeded for the same period of `once`.
+        because: the stated reason; null if the caller may not read job output.
+        contradiction: set if a worker later reported something that contradicts `outcome`: `succeeded`, `failed`,
+            `not_started` or `alive`. Otherwise null.
     """
 
     outcome: str
@@ -84,8 +84,8 @@ class Resolved(Decided):
     Attributes:
         state: the run's state, which a resolution does not change.
         resolution: null after `undo`.
-        commands: the backfills that run the dependants of work that is done.
-        actions: `commands` as fields, each with its caution.
+        commands: for work resolved as done, the CLI backfills that run the schedules which come after it.
+        actions: the same `commands` as fields, each with a warning if it could repeat work.
     """
 
     run_id: str
@@ -109,7 +109,7 @@ class ResolveRangeBody(
         first: start of the range, inclusive; RFC 3339, UTC unless it has an offset. A date without a time is that
             whole day in the schedule's zone.
         last: end of the range, inclusive; written like `from`. Today's date ends now.
-        outcome: as for a single run.
+        outcome: `done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.
         dry_run: report the effect without changing anything.
         unless_resolved: keep any existing resolution instead of replacing it. It does not affect `undo`.
     """
@@ -125,9 +125,9 @@ class OccurrencesForm(Struct, frozen=True, rename={"first": "from", "last": "to"
     """Consecutive occurrences of a schedule.
 
     Attributes:
-        why: their skip reason or, if they are left unchanged, the reason for that.
-        run_id: the run of an occurrence that is left because it has one.
-        replaces: the outcome of the resolution that they had before.
+        why: why these occurrences were skipped or, if the request left them unchanged, why it did.
+        run_id: if an occurrence was left unchanged because it has a run, that run.
+        replaces: `done` or `not_needed`, if they had been resolved that way before this request.
     """
 
     first: str
@@ -150,8 +150,8 @@ class RangeResolved(Decided):
     """The occurrences whose resolution was stored or removed, and those that were left.
 
     Attributes:
-        commands: the backfills that run the dependants of work that is done.
-        actions: `commands` as fields, each with its caution.
+        commands: for work resolved as done, the CLI backfills that run the schedules which come after it.
+        actions: the same `commands` as fields, each with a warning if it could repeat work.
     """
 
     changed: list[OccurrencesForm]
@@ -165,7 +165,7 @@ class ResolvePeriodBody(ScheduleName, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         period: a period of the schedule's `once`, such as `2027-05`.
-        outcome: as for a single run.
+        outcome: `done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.
     """
 
     period: str
@@ -176,10 +176,10 @@ class PeriodResolved(RangeResolved, kw_only=True):
     """The period whose resolution was stored or removed. `changed` includes its scheduled runs, with their states.
 
     Attributes:
-        warnings: that a run has already succeeded in the period; omitted if there are none.
+        warnings: a warning if a run has already succeeded in the period; otherwise omitted.
         manual_runs: the period's manual runs whose resolution was stored or removed.
-        skips: the time of its coming occurrence, which will be skipped; omitted if there is none.
-        outstanding: the time of its past occurrence, if that is outstanding after an undo; otherwise omitted.
+        skips: the time of the period's coming occurrence, which will now be skipped; omitted if there is none.
+        outstanding: after an `undo`, the time of the period's past occurrence, if that needs a decision again.
     """
 
     period: str

@@ -16,7 +16,7 @@ class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
     Attributes:
         attempt: attempt number.
         row_revision: `row_revision` of that attempt as `GET /v1/runs/{id}` showed it.
-        despite_evidence: reason for overriding a last report that the work is still running.
+        despite_evidence: if the worker last reported the work as running, why you know that it has stopped.
     """
 
     run_id: RunId
@@ -39,12 +39,13 @@ class AttestedBody(Struct, frozen=True, forbid_unknown_fields=True):
 class AttestIncarnationBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost worker process.
 
-    A credential that is limited to some namespaces covers only their attempts, and does not retire the incarnation.
+    That process may then launch nothing more. A credential that is limited to some namespaces attests only their
+    attempts, and does not bar the process.
 
     Attributes:
         attempts: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed, except pods and remote jobs, which do
             not stop with their worker. Anything else is refused.
-        despite_evidence: reason for overriding a last report that some of the work is still running.
+        despite_evidence: if a worker last reported some of the work as running, why you know that it has stopped.
     """
 
     worker: Annotated[str, Meta(min_length=1, max_length=64)]
@@ -60,9 +61,9 @@ class AttestHostBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     """Body of POST /v1/attest/host: one attestation for unconfirmed attempts that stopped with their host.
 
     Attributes:
-        attempts: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host must be out of
-            contact. They are retired, unless the credential is limited to some namespaces.
-        despite_evidence: reason for overriding a last report that some of the work is still running.
+        attempts: the attempts to attest, as `GET /v1/unknown?host=…` listed them. Their worker processes must be out of
+            contact, and may then launch nothing more, unless your credential is limited to some namespaces.
+        despite_evidence: if a worker last reported some of the work as running, why you know that it has stopped.
     """
 
     host: HostName
@@ -78,8 +79,8 @@ class AttestedAttempt(Struct):
 
     Attributes:
         run_state: `Pending` if the run is idempotent and will be retried.
-        rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
-        action: the rerun of a Quiesced run, with its caution; present unless that would be refused.
+        rerun_refusal: present if the run has stopped (Quiesced), but a plain rerun would be refused with this error code.
+        action: the suggested rerun of the stopped run, with any warning; absent if that rerun would be refused.
         needs_single_rerun: present if a bulk rerun passes over the run, because it is not idempotent.
     """
 
@@ -117,9 +118,9 @@ class Attested(Decided):
 
     Attributes:
         run_state: `Pending` if the run is idempotent and will be retried.
-        attesting_does_not: caveats on the meaning of an attestation.
+        attesting_does_not: sentences to show the attester about what an attestation does not do.
         queued: the runs that were waiting, and can now start.
-        freed_pools: the full pools with Pending runs in which it freed a slot.
+        freed_pools: the full pools in which the attestation freed a slot for waiting runs.
         rerun_refusal: present if the run is Quiesced, but a rerun without an override would be refused with this code.
         action: the rerun of a Quiesced run, with its caution; present unless that would be refused.
         needs_single_rerun: present if a bulk rerun passes over the run, because it is not idempotent.
@@ -142,9 +143,9 @@ class IncarnationAttested(Decided):
     """The attested attempts of a lost worker incarnation.
 
     Attributes:
-        attesting_does_not: caveats on the meaning of an attestation.
+        attesting_does_not: sentences to show the attester about what an attestation does not do.
         queued: the runs that were waiting, and can now start.
-        freed_pools: the full pools with Pending runs in which it freed a slot.
+        freed_pools: the full pools in which the attestation freed a slot for waiting runs.
     """
 
     worker: str
@@ -167,11 +168,12 @@ class HostAttested(Decided):
     """The attested attempts of a lost host.
 
     Attributes:
+        retired: the host's worker processes that may now launch nothing more.
         at: when the attestation was committed.
         remaining: unconfirmed attempts on a host of this name that the attestation did not list.
-        attesting_does_not: caveats on the meaning of an attestation.
+        attesting_does_not: sentences to show the attester about what an attestation does not do.
         queued: the runs that were waiting, and can now start.
-        freed_pools: the full pools with Pending runs in which it freed a slot.
+        freed_pools: the full pools in which the attestation freed a slot for waiting runs.
     """
 
     host: str

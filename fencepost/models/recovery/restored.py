@@ -27,12 +27,12 @@ class RestoredForm(Struct, frozen=True, kw_only=True):
     """The restored runs in the caller's namespaces that have not been rerun, resolved or pruned.
 
     Attributes:
-        unattested: how many await an attestation.
-        rerunnable: how many `command` selects.
+        unattested: how many runs that a restore left without a result still await an attestation.
+        rerunnable: how many attested runs `command` would rerun.
         undecided: how many others are attested. A person must resolve or rerun each.
         caution: what a person must read before `command`. It includes the backup's age.
-        command: the rerun, with its mark; null if it would select nothing.
-        reasons: `caution` as rows.
+        command: the CLI command that reruns them in bulk; null if it would select nothing.
+        reasons: the evidence behind `caution`, one row per fact.
     """
 
     unattested: int
@@ -55,10 +55,10 @@ class RestoredDetails(Struct, frozen=True, kw_only=True):
     """The restored runs, and what workers report about them.
 
     Attributes:
-        generation: with `revision`, the state that this response describes.
+        generation: a number that each restore raises. With `revision`, it identifies the state described here.
         running: the IDs of the unattested runs that a worker lists, or last reported, as running.
-        undecided: the first 100 of those that `summary` counts.
-        mark: for the rerun of one of those.
+        undecided: the first 100 attested runs that a person must resolve or rerun one by one.
+        mark: send it with the rerun of an `undecided` run, which is then refused if the run has changed meanwhile.
         retry_after_s: workers may still report, so attestations are refused for this long; otherwise null.
     """
 
@@ -75,8 +75,8 @@ class AttestRestoredBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/attest/restored/batch. The statement must cover every worker host, pod and remote job.
 
     Attributes:
-        generation: the one in which the attester checked. After another restore, the request is refused.
-        attempts: as `GET /v1/unknown` listed them. One that is not `restored` is refused.
+        generation: from `GET /v1/restored` when you checked. Each restore raises it, and an older one is refused.
+        attempts: the attempts to attest, as `GET /v1/unknown` listed them. One whose `restored` is false is refused.
     """
 
     generation: Annotated[int, Meta(ge=1, le=2**53)]

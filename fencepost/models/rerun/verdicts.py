@@ -19,14 +19,14 @@ SAFE_TO_REPEAT: Final = "It may have run, but a repeat is safe."
 EVIDENCE: Final[Mapping[str, str]] = {
     "attempt_failed": "An attempt ran, and reported an ordinary failure.",
     "attempt": "An attempt ended in any other way, or is not confirmed as stopped.",
-    "partly_done": "A person answered that the run is partly done.",
+    "partly_done": "A person recorded that the run did part of its work.",
     "other_run": "Another run of the schedule may have had an effect, or is still to run.",
     "restored": "A restore from a backup may have lost a run or a resolution.",
-    "unrecorded": "The records cannot rule out another run, as after pruning, a removal or a change of times.",
-    "stands_in": "The work is a manual run, and another run may be meant for the same work.",
-    "period_held": "Another run or a resolution holds the work's period of `once`, or may hold it.",
-    "edited": "The work would run under an edited definition, or a person must choose between two.",
-    "upstream_run": "The upstream is resolved as done, but its manual run has not succeeded.",
+    "unrecorded": "The records cannot rule out another run, as after old runs were deleted, or the schedule was removed or given new times.",
+    "stands_in": "This is a manual run, and another run, such as a scheduled one, may be meant for the same work.",
+    "period_held": "The schedule has `once`, and the work's period has, or may have, another run or a resolution.",
+    "edited": "The schedule was edited: the work would run the new definition, or you must choose the old or the new.",
+    "upstream_run": "The schedule that this one runs after is resolved as done, but its manual run has not succeeded.",
 }
 """The code of each kind of evidence, with its row in the manual."""
 _NOT_ABOUT_A_LAUNCH: Final = frozenset({"edited", "upstream_run"})
@@ -39,19 +39,19 @@ class ReasonForm(Struct, frozen=True, omit_defaults=True):
     """A row of evidence: its kind, and the facts that apply to it. Clients must tolerate unknown codes.
 
     Attributes:
-        text: the row in words, which may change; absent if it calls for no caution.
+        text: this piece of evidence in words, which may change; absent if it is no reason for a warning.
         run_id: the other run that may have done the work.
-        kind: of that run: `manual`, `scheduled` or `overlapping`.
-        state: of that run.
+        kind: the kind of that run: `manual`, `scheduled`, or `overlapping` (for another time, but running meanwhile).
+        state: the state of that run.
         is_resolved_done: a person resolved that run as done.
         has_other_params: that run's parameters are known to differ from this work's.
-        at: when that run finished, or the time of the restore, backup, retiming or removal.
-        attempt: the latest of the work's own attempts that ended in this way.
-        count: the number of further runs or of attempts.
-        succeeded: how many of the further runs succeeded or are resolved as done.
-        keys: the edited keys of the schedule file.
-        dependants: NAMESPACE/NAME of the schedules that it concerns, if the work's success would start them.
-        upstream: NAMESPACE/NAME of the schedule that it concerns, if the command runs that upstream.
+        at: when that run finished, or the time of the restore, backup, change of the schedule's times, or removal.
+        attempt: the number of the work's latest attempt that ended as `code` says.
+        count: how many attempts, or runs besides those listed, this row stands for.
+        succeeded: how many of the runs in `count` succeeded or are resolved as done.
+        keys: the settings of the schedule that were edited.
+        dependants: NAMESPACE/NAME of the schedules that this row is about, if the work's success would start them.
+        upstream: NAMESPACE/NAME of the upstream schedule that this row is about, if the suggested command runs it.
     """
 
     code: str

@@ -72,21 +72,21 @@ class VoterForm(Struct, frozen=True):
 
     Attributes:
         disk_id: its current disk identity; null while disconnected.
-        suffrage: `voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
-            awaits `fencepost voter replace`, `retired` was replaced, `unknown` if the responding voter
-            is itself not accepted yet; null while disconnected.
+        suffrage: whether it counts toward a majority. Only `voter` does. A replacement is `not_accepted` until
+            `fencepost voter replace`, and then `catching_up`; the disk that it replaced is `retired`. It is `unknown`
+            if the responding voter is itself not accepted yet, and null while disconnected.
         disk_low: its disk is nearly full; no new work starts while this is true of a majority.
         disk_full: it reported a full disk to the leader; it cannot lead, vote or replicate until space is freed.
         version: the highest cluster version that it supports; null while disconnected.
         tzdata: version of its time zone data; null if it is disconnected or does not report one.
         clock_ahead_s: its clock offset from the responding voter; null for that voter and without recent contact.
-        behind: its log lacks committed entries and is not catching up, so it does not count toward the quorum.
+        behind: it lacks some of the cluster's changes and is not catching up, so it does not count toward a majority.
         free_bytes: in its data directory; null if it is disconnected or does not report it.
-        data_bytes: the size of its tables, and so of a snapshot; null likewise.
-        reusable_bytes: the part of `data_bytes` that is free pages; null likewise.
-        held_version: its `FENCEPOST_HOLD_CLUSTER_VERSION`, as last reported; null without a pin.
+        data_bytes: the size of its database, and so of a copy that it sends to another voter; null like `free_bytes`.
+        reusable_bytes: the part of `data_bytes` that is unused, and can hold new data; null like `free_bytes`.
+        held_version: the cluster version that its `FENCEPOST_HOLD_CLUSTER_VERSION` pins, as last reported; null if unset.
         slow_sync_ms: the duration of its latest disk sync, if that exceeded `raft_min_s` in the last minute.
-        outdated: it is running, but is refused, because its release or its pin is below the lowest cluster version.
+        outdated: it runs, but the other voters refuse it, because its release or `held_version` is too old.
     """
 
     name: str
@@ -113,7 +113,7 @@ class PlacesForm(Struct, frozen=True):
 
     Attributes:
         kind: the kind of work that the slots are reserved for; null for shared slots.
-        pool: the pool that the slots are reserved for; null for shared slots.
+        pool: the pool that the slots are reserved for; null for shared slots. Of `most` slots in all, `taken` are in use.
     """
 
     kind: str | None
@@ -126,7 +126,7 @@ class WorkerForm(Struct, frozen=True):
     """A worker that polls the owner.
 
     Attributes:
-        drained: when it was drained.
+        drained: when an operator drained it, so that it gets no new jobs; otherwise null.
         takes_nothing: it is idle but reports no free slots.
         pools: pools that it serves; null for all.
         denied_pools: pools that it lists but its credential does not allow.
@@ -134,8 +134,8 @@ class WorkerForm(Struct, frozen=True):
         places: its slots, by kind and then by pool.
         host: the name or instance ID of its host; null if it reports none.
         free_bytes: in its data directory; null if it does not report it.
-        free_inodes: likewise.
-        certificate_days: until the certificate that its next start will use expires; null likewise.
+        free_inodes: in its data directory; null if it does not report them.
+        certificate_days: days until the certificate that its next start will use expires; null if it does not report that.
         namespaces: namespaces that it serves; null for all.
     """
 
@@ -161,9 +161,9 @@ class TroubledForm(LatestRunForm, frozen=True, kw_only=True):
     Attributes:
         by: what keeps it unhealthy: failed, unknown, missed or overdue.
         task: the Python task that it calls, if any.
-        problem: as `by`, but up to date and more exact: also interrupted, recovering, blocked or behind.
+        problem: a more current and exact `by`, which can also be interrupted, recovering, blocked or behind.
         may_heal: notifications wait, because it may soon succeed by itself, or its run has just been attested.
-        kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
+        kind: the kind of work, such as `command`. With `pool`, `user` and `endpoint`, it shows which conditions affect it.
         failures: its runs that failed or were interrupted since its last success, counted up to 100.
         since: when the first of its unsuccessful runs finished.
     """
@@ -213,19 +213,19 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
     """The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
 
     Attributes:
-        cause: no worker serves the `pool` or target `kind`, has the `task`, accepts the `arguments`, allows the `user`
-            or has a recent enough `version`; all that do are `drained`; attempts keep failing as `not_started`; or runs
-            have waited a minute for free `slots`. Later releases may add causes.
+        cause: why the work cannot start. No worker serves its `pool` or `kind`, has its `task`, accepts its
+            `arguments`, allows its `user` or has a recent enough `version`; all that do are `drained`; attempts keep
+            failing as `not_started`; or runs have waited a minute for free `slots`. Later releases may add causes.
         subject: the pool, kind, task or user; `*` for several.
-        schedules: enabled schedules.
-        jobs: one-off jobs that are not yet due.
-        runs: runs of schedules and jobs.
+        schedules: how many enabled schedules are affected.
+        jobs: how many one-off jobs that are not yet due are affected.
+        runs: how many runs of schedules and jobs are waiting.
         since: when the oldest of these runs was ready to start; null if none is.
         example: one schedule or job, as `NAMESPACE/NAME`.
         says: the reason for the example, and the fix.
-        pool: that of the example.
-        absent_workers: undrained credentials that may serve this work, and have no connected worker.
-        is_estimate: `jobs` comes from a pass over many jobs, which may be unfinished or minutes old.
+        pool: the pool of `example`.
+        absent_workers: worker credentials that may run this work and are not drained, but have no connected worker.
+        is_estimate: there are too many jobs to count at once, so `jobs` may be incomplete or minutes old.
     """
 
     namespace: str
@@ -266,9 +266,9 @@ class WorkersForm(Struct, frozen=True):
         clock: `ok`, `clock_stepped` or `clock_behind`.
         overloaded: namespaces with more work than the cluster can start, and since when; long lists are truncated.
         stranded: work that cannot start, or has waited long; long lists are truncated.
-        missing: those of `unheard` that were out of contact for a long time before.
-        survey: null until this owner has completed one.
-        rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
+        missing: the workers in `unheard` that had already been out of contact for a long time.
+        survey: the longest wait in each pool, and calendars that end soon; null until this owner has checked once.
+        rollback_reports: workers that get no work, because they report that the voters lost history; may be truncated.
         untracked_pods: job pods whose attempt is not on record; long lists are truncated.
         refused_definitions: the file or modules of each `fencepost up` whose last apply was refused.
         unapplied: declared schedules that nobody has applied; long lists are truncated.
@@ -316,16 +316,16 @@ class StatusForm(Struct, frozen=True, kw_only=True):
             and never falls.
         owner: name of the owning voter, or null if this one knows of none.
         workers: null unless this voter is the owner.
-        unheard: see `WorkersForm`; null unless this voter is the owner.
-        refused: see `WorkersForm`; null unless this voter is the owner.
-        uncalled: see `WorkersForm`; null unless this voter is the owner.
-        overloaded: see `WorkersForm`; null unless this voter is the owner.
-        stranded: see `WorkersForm`; null unless this voter is the owner.
-        missing: see `WorkersForm`; null unless this voter is the owner.
-        survey: see `WorkersForm`; null unless this voter is the owner.
-        untracked_pods: see `WorkersForm`; null unless this voter is the owner.
-        refused_definitions: see `WorkersForm`; empty unless this voter is the owner.
-        unapplied: see `WorkersForm`; null unless this voter is the owner.
+        unheard: workers that have not contacted this owner (see `WorkersForm`); null unless this voter is the owner.
+        refused: why each refused worker credential is refused; null unless this voter is the owner.
+        uncalled: schedules and jobs whose task no worker can run; null unless this voter is the owner.
+        overloaded: namespaces with more work than can start, and since when; null unless this voter is the owner.
+        stranded: work that cannot start, or has waited long; null unless this voter is the owner.
+        missing: those of `unheard` that were out of contact long before; null unless this voter is the owner.
+        survey: the longest wait in each pool, and calendars that end soon; null unless this voter is the owner.
+        untracked_pods: job pods whose attempt is not on record; null unless this voter is the owner.
+        refused_definitions: files or modules that `fencepost up` could not apply; empty unless this voter is the owner.
+        unapplied: schedules that workers' code declares, but nobody applied; null unless this voter is the owner.
         redirected: workers that keep polling this voter although another one is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
@@ -333,10 +333,10 @@ class StatusForm(Struct, frozen=True, kw_only=True):
             among `waiting_pools`.
         tzdata: version of this voter's time zone database.
         clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
-        now: timestamp of the latest command; never decreases.
+        now: the time of the cluster's latest stored change; never decreases.
         frozen: null unless the cluster is frozen.
         rollback: null unless lost history has frozen the cluster until a restore.
-        rollback_reports: see `WorkersForm`; null unless this voter is the owner.
+        rollback_reports: workers that report that the voters lost history; null unless this voter is the owner.
         backup: when the latest verified backup was recorded; null if there is none.
         timing: effective timing settings, in seconds.
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
@@ -361,9 +361,9 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         late: required work that is unfinished after its `required_within`; long lists are truncated.
         unknown_required: required work that awaits attestation, and is not outstanding.
         unpaged_namespaces: the first namespaces with required work whose conditions no enabled rule receives.
-        unsuccessful_jobs: of the first tasks, beginning with those that page.
-        unlisted_jobs: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding.
-            `truncated` has `mass_failures` if it leaves out one of those.
+        unsuccessful_jobs: one-off jobs that did not succeed in the last 24 hours, by task; tasks that page come first.
+        unlisted_jobs: how many jobs `unsuccessful_jobs` leaves out, unless the latest of them is outstanding. If it
+            leaves out a task that fails enough to page, `truncated` includes `mass_failures`.
         retrying: work that is being retried after an error; long lists are truncated.
         contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
@@ -472,7 +472,7 @@ class Drained(Decided):
     """Whether the worker is drained.
 
     Attributes:
-        unchanged: it was already in this state.
+        unchanged: the worker was already in the requested state. A `drained` worker gets no new jobs.
         open_attempts: its unfinished attempts.
         unknown: how many of them are Unknown.
     """
@@ -500,9 +500,9 @@ class Rewound(Decided):
     """The result of one step of a rewind.
 
     Attributes:
-        before: cluster time before this request.
-        now: cluster time after it.
-        finished: false while schedules remain; then repeat the request with a new Idempotency-Key.
+        before: the time that schedules followed before this request moved it back.
+        now: the time that schedules follow after this request.
+        finished: false while more schedules must be moved back; then repeat the request with a new Idempotency-Key.
         notes: the required work that will not run at some future times, in sentences.
     """
 

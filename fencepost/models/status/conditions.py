@@ -43,11 +43,11 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
         severity: `critical` if work is stopped, failing or at risk; `info` if no action is needed.
         namespace: null if it concerns the cluster.
         subject: the voter, worker, host, pool, task or other thing affected; null for the cluster or namespace itself.
-        count: the runs, jobs or schedules that it stands for, or 1.
-        is_symptom: `caused_by` is not null.
+        count: the number of affected runs, jobs or schedules, or else 1.
+        is_symptom: another condition, named in `caused_by`, explains this one.
         key: `NAME/NAMESPACE/SUBJECT`, with empty parts for null. Schedules that call one task share a key.
         caused_by: the `key` of a present condition that explains this one.
-        is_pending: it calls for no page yet, for example because the schedule's next run may succeed.
+        is_pending: nobody is notified of it yet, for example because the schedule's next run may succeed.
     """
 
     name: str
@@ -72,10 +72,10 @@ class UnsuccessfulJobsForm(LatestRunForm, frozen=True, kw_only=True):
         has_more: counting stopped at `count`.
         since: when the first of them finished.
         last_success: when a retained job of the task last succeeded.
-        is_by_default: the latest is required only by default.
-        job_id: of the latest.
+        is_by_default: the latest job counts as required without declaring `required`.
+        job_id: the ID of the latest job.
         is_mass_failure: so many jobs of the task failed or expired that it pages.
-        relapsed_at: when that began again after a healthy spell; null if this voter has seen none.
+        relapsed_at: when the task began to fail that often again, after a recovery; null if this voter saw no relapse.
     """
 
     namespace: str
@@ -99,6 +99,7 @@ class RetryingForm(Struct, frozen=True, kw_only=True):
     Attributes:
         task: null for a schedule.
         schedule: null for one-off jobs.
+        count: how many runs are being retried after an error.
         has_more: counting stopped at `count`.
         keeps_failing: at least 10 of the jobs have been failing for 5 minutes, and none has succeeded in that time.
         since: when the first of them failed.
@@ -127,9 +128,10 @@ class ContradictedForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         schedule: null for a one-off job, whose ID may be private.
-        task: of a one-off job, or `endpoint:NAME`; null for a schedule.
-        run_id: null for a range.
-        first: the time of a range's first occurrence; null for a run. Likewise `last`.
+        resolution: what a person decided about the work, and the worker's report that contradicts it.
+        task: the task of a one-off job, or `endpoint:NAME` for a webhook; null for a schedule.
+        run_id: null for a range of skipped occurrences.
+        first: the time of a range's first occurrence, and `last` that of its last; both null for a run.
     """
 
     namespace: str
@@ -145,9 +147,10 @@ class PausedForm(Struct, frozen=True):
     """A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end.
 
     Attributes:
-        since: null if it was not recorded.
+        since: when the pause began; null if that was not recorded.
+        has_expect: the schedule sets `expect`, the longest time that it may go without a success.
         stops: the required schedules that the pause stops, which may include this one.
-        is_required_by_default: none of those declares `required`, and the pause has passed over an occurrence.
+        is_required_by_default: no schedule in `stops` declares `required`, and the pause has passed over an occurrence.
     """
 
     name: str
@@ -162,8 +165,8 @@ class FailingWorkerForm(Struct, frozen=True):
     """A worker that has only failed some work lately, while other workers completed it.
 
     Attributes:
-        work: the task, or else the endpoint or schedule.
-        failed: the runs among a sample of recent failures.
+        work: the task that fails on this worker, or else the endpoint or schedule.
+        failed: how many of a sample of recent failures were runs of that work on this worker.
         run_id: the latest of them.
     """
 
@@ -178,17 +181,17 @@ class UnresolvedHostForm(Struct, frozen=True):
     """The attempts on one host that await attestation; if `host` is null, those of one worker.
 
     Attributes:
-        pools: those in which they hold slots.
-        run_id: the run of the attempt that was claimed last.
-        claimed_at: when that was.
-        work: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
-        more_work: how many others there are.
+        pools: the pools in which the host's unconfirmed attempts hold slots.
+        run_id: the run of the attempt that was assigned to a worker last.
+        claimed_at: when that attempt was assigned.
+        work: the first few affected schedules and tasks of one-off jobs, as `NAMESPACE/NAME`.
+        more_work: how many schedules and tasks `work` leaves out.
         worker_pods: the Kubernetes pods of their workers, as `NAMESPACE/NAME`.
-        since: when the attempt that was claimed last became unconfirmed; null if its events were pruned.
-        blocked_schedules: the first of the schedules in which no later run starts until these are confirmed.
-        blocked_groups: how many groups have no free slot, and one that these hold.
-        group_names: the first of those.
-        job_id: of `run_id`; null for a schedule.
+        since: when the attempt of `run_id` became unconfirmed; null if its events were pruned.
+        blocked_schedules: the first few schedules that start no further run until these attempts are confirmed stopped.
+        blocked_groups: how many groups of jobs, such as customers, can start nothing because these attempts hold a slot.
+        group_names: the names of the first few of those groups.
+        job_id: the one-off job that `run_id` belongs to; null for a schedule.
     """
 
     host: str | None
@@ -221,11 +224,11 @@ class UntrackedPodForm(Struct, frozen=True):
     """A job's pod whose attempt the cluster has no record of.
 
     Attributes:
-        namespace: that of its schedule.
+        namespace: the Fencepost namespace of the pod's schedule.
         state: `exited`, `stopped` (without an exit code), `not_started`, `unfinished`, or `unconfirmed` if its node has
             not confirmed a stop. Clients must tolerate other values.
-        exit_code: the first nonzero one, or 0; null unless it has exited.
-        is_marked: it has this cluster's ID. Otherwise it has none, and may belong to another cluster.
+        exit_code: the first nonzero exit code of its containers, or 0; null unless it has exited.
+        is_marked: the pod carries this cluster's ID. Otherwise it has none, and may belong to another Fencepost cluster.
         is_deleted: its deletion was requested.
     """
 
@@ -245,9 +248,9 @@ class UnappliedForm(Struct, frozen=True):
     """The schedules of a namespace that workers' code declares, and that nobody has ever applied.
 
     Attributes:
-        count: how many there are.
-        names: the first ones.
-        modules: the task modules of a worker that declares the first.
+        count: how many schedules the workers' code declares in this namespace that nobody has applied.
+        names: the names of the first few.
+        modules: the task modules of a worker that declares the first of them.
     """
 
     namespace: str
@@ -260,8 +263,9 @@ class LeftoverWorkForm(Struct, frozen=True):
     """The runs of a task whose function has finished, but which wait for work that it started.
 
     Attributes:
-        run_id: the oldest.
-        says: what that run waits for, and the fix; for callers who may read evidence, also the function's result.
+        runs: how many runs of the task wait for a thread or process that their finished function started.
+        run_id: the oldest of those runs.
+        says: what that run waits for, and the fix; for callers who may read job output, also the function's result.
     """
 
     namespace: str
@@ -276,7 +280,7 @@ class TaskHelpersForm(Struct, frozen=True):
 
     Attributes:
         run_id: the latest such run.
-        helpers: their names, for callers who may read evidence.
+        helpers: the names of those threads, tasks or processes, for callers who may read job output.
     """
 
     namespace: str
@@ -315,8 +319,8 @@ class SurveyForm(Struct, frozen=True):
     """Results of the owner's last pass over schedules and waiting runs.
 
     Attributes:
-        ready_since: by pool, since when its oldest waiting run has needed nothing but a slot.
-        calendars: those that end first; long lists are truncated.
+        ready_since: for each pool, since when its oldest waiting run has been ready to start but for a free slot.
+        calendars: the calendars of excluded dates that run out first; long lists are truncated.
     """
 
     ready_since: dict[str, str]

@@ -7,8 +7,8 @@ class ConsoleForm(Struct, frozen=True):
     """A console that should serve applications, as the responding voter last found it.
 
     Attributes:
-        voter: the first voter on its host.
-        uses_cluster_ca: the voter issues its certificate, so a client needs only `url` and the status's `ca`.
+        voter: the first voter on the console's host.
+        uses_cluster_ca: its certificate is from the cluster's own CA, so a client must trust `ca` from `GET /v1/status`.
         is_serving: null until it has been checked.
         problem: why it is not serving.
         certificate_days: days until its certificate expires; null if none was received.

@@ -11,13 +11,13 @@ class LatestRunForm(Struct, frozen=True, kw_only=True):
         exception: the class that its task raised, without its module.
         stop_cause: why its attempt has no result: `timeout`, `shutdown`, `kill`, `hook`, `background`, `lost` or
             `restore`; null if that is not known.
-        never_launched: the ledger of its lost worker shows that it never launched.
+        never_launched: its worker was lost, but that worker's own records show that it never launched.
         failed_later: its last attempt failed, after an earlier one was lost.
-        rerun_withdrawn: its latest rerun was withdrawn before it started.
+        rerun_withdrawn: its latest rerun was dropped before it started, because new evidence showed a risk of a repeat.
         is_under_review: it was attested in the last 15 minutes, so notifications wait for the attester.
         is_partly_done: a person has reported that some of its work was done.
-        is_outstanding: its occurrence is outstanding.
-        blocked_group: its group, if its outcome is unknown and no other work of the group can start until that is confirmed.
+        is_outstanding: it is required work that has neither succeeded nor been resolved.
+        blocked_group: its `group`, such as a customer, if no other work of that group can start while this run is Unknown.
     """
 
     run_id: str | None = None

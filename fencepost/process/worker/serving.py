@@ -34,7 +34,8 @@ def serving(
     Any number of processes can share one configuration; each becomes a separate worker.
 
     Args:
-        config: a `worker.toml`, whose `serves` and `users` are ignored; by default, `FENCEPOST_WORKER_SECRET` is used.
+        config: a `worker.toml`, whose `serves` and `users` are ignored. Default: the settings in
+            `$FENCEPOST_WORKER_SECRET`.
         on_failure: called on the worker's event loop, with the error, if the worker stops unexpectedly.
     """
     return EmbeddedWorker(config, on_failure)
@@ -43,8 +44,8 @@ def serving(
 class EmbeddedWorker(AsyncContextDecorator):
     """A worker inside an application. `async with` uses the current event loop; `with` and `start` use a thread.
 
-    Entering returns None, because Starlette treats any other value of a lifespan as request state. Starting raises
-    if the configuration or a task is invalid, no task is registered, the data directory is unusable, or a lifespan fails.
+    Entering yields None, not the worker, so that it can be a Starlette lifespan. Starting raises if the configuration
+    or a task is invalid, no task is registered, the data directory is unusable, or a lifespan fails.
 
     Attributes:
         error: why the worker stopped unexpectedly; otherwise None.

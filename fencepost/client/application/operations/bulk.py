@@ -37,13 +37,13 @@ class BulkOperations(BaseOperations):
     ) -> Steps[BulkResult]:
         """Rerun each run that matches every filter, once. Those that `rerun` would refuse are in the result's `left`.
 
-        At least one filter is required; `runs` describes most of them. Outstanding occurrences that have no run are in
-        `left` too, unless `state` excludes Skipped. They need `backfill` or `resolve_range`.
+        At least one filter is required; `Client.runs` describes most of them. Skipped occurrences of required work have
+        no run, so use `backfill` or `resolve_range`. The result lists them in `left`, unless `state` excludes Skipped.
 
         Args:
             one_off: match only one-off jobs.
-            state: one or several; by default Failed. Quiesced runs, whose work may be complete, are then in `left`.
-                Pending, on its own, reopens nothing: it ends the wait of runs that are to be retried.
+            state: the states to rerun; by default Failed, and interrupted (Quiesced) runs are then only listed in the
+                result's `left`, as their work may be complete. With Pending alone, waiting retries start now instead.
             permanent: also rerun tasks that raised `PermanentError`.
             may_have_run: also rerun work that is not idempotent and may have had an effect.
             dry_run: change nothing.
@@ -72,8 +72,8 @@ class BulkOperations(BaseOperations):
     def cancel_many(self, *, backfilled: bool = False, **options: Unpack[BulkOptions]) -> Steps[BulkResult]:
         """Cancel each Scheduled job and each Pending or Active run that matches. See `rerun_many` for the options.
 
-        `backfilled` selects only backfills and reruns, and leaves live and triggered runs.
-        Only the result's `cancelled` items have stopped. Those in `cancelling` may still succeed.
+        `backfilled` selects only backfills and reruns, and leaves on-time and manual runs. Only the result's
+        `cancelled` items have stopped. Those in `cancelling` may still succeed.
         """
         return _bulk_steps(self.retrier, "cancel", options, backfilled=backfilled)
 

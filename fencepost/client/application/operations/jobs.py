@@ -82,16 +82,16 @@ class JobOperations(BaseOperations):
             run_timeout: how long each attempt may run.
             retry: the retry policy for confirmed failures, such as `{"attempts": 3}`. Its keys override the task's.
             retry_on: retry only after these exceptions.
-            on_unknown: as in a schedule; by default the task's. A job is not retried while it is Unknown.
+            on_unknown: how long an Unknown job keeps its slot; by default the task's. It is not retried while Unknown.
             pool: the worker pool; by default the task's, or else `default`.
-            group: the customer or other group that the job belongs to. Groups take turns, within the pool's `per_group`.
-            retention: how long the finished job is kept and its `id` finds it; by default 7 days. After that, the `id`
-                of a job that launched raises `Conflict` for 400 days, unless this is shorter or the job is idempotent.
+            group: the job's customer or other group. Groups take turns, and the pool's `per_group` limits each.
+            retention: how long the finished job is kept and its `id` finds it; by default 7 days. After that, the `id` of
+                a job that launched raises `Conflict` for 400 days, unless this is under 7 days or the job is idempotent.
             required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's,
                 and is true if neither sets it.
             required_within: a required job that is unfinished this long after its due time is late; by default 24 hours.
             idempotent: whether a repeat is harmless; by default as the task declares.
-            key: the idempotency key of an earlier call to repeat.
+            key: to repeat a call that raised `OutcomeUnknown`, that error's `key`.
 
         Raises:
             Conflict: the `id` is in use with another task or other arguments, or its job was cancelled before it launched.
@@ -110,8 +110,8 @@ class JobOperations(BaseOperations):
     ) -> Steps[dict[str, JobChange | Exception]]:
         """Submit many one-off jobs, 200 per request, and return their handles by ID.
 
-        Each job is deduplicated and decided as by `submit`, whose options apply to all. The call is not atomic, and
-        the client's timeout applies to each request.
+        Each job is accepted or refused on its own, as by `submit`. The options apply to all. The call is not atomic,
+        and the client's timeout applies to each request.
 
         Args:
             jobs: maps each job's ID to `fencepost.call(...)` or a `NewJob`.

@@ -54,7 +54,7 @@ class RunOperations(BaseOperations):
 
         Args:
             run_id: for a one-off job, `job.status().run_id`.
-            outcome: `done`, `not_needed`, or `undo` to remove a resolution. Repeating done work needs `succeeded`.
+            outcome: `done`, `not_needed`, or `undo` to remove a resolution. After `done`, `rerun` needs `succeeded=True`.
             because: the reason, on one line. It is recorded with the credential's name and the time.
 
         Raises:
@@ -73,14 +73,15 @@ class RunOperations(BaseOperations):
         """Wait until a run finishes, successfully or not.
 
         It returns as soon as the result is committed, and continues through outages and while the run is Cancelling.
-        Before you resubmit Cancelled work, check `started` and `reported_result`; Quiesced work may have finished.
+        Cancelled or interrupted (Quiesced) work may have been done, so check the result's `started` and
+        `reported_result` before you resubmit it.
 
         Raises:
             WaitTimeout: `timeout` has passed. The run continues.
             OutcomeUnknown: the run is Unknown (code `run_unknown`), or was pruned or lost in a restore (status 404). It
                 may have taken effect and may still be running.
-            asyncio.CancelledError: it was called in a task, which was then cancelled, timed out or shut down. A task
-                that has already seen that request can still wait while it cleans up.
+            asyncio.CancelledError: a task called `wait`, and was then cancelled, timed out or shut down. A task that
+                has already noticed the request to stop can still call `wait` while it cleans up.
         """
         return self.poll(api.run(checked_run_id(run_id)), f"run {run_id}", timeout)
 
@@ -89,11 +90,11 @@ class RunOperations(BaseOperations):
     ) -> Pages[RunSummary]:
         """Iterate over the runs that match every filter, newest first, fetching pages on demand.
 
-        Skipped occurrences that have no run are left out, unless you ask for `outstanding` work. Each range of them then
-        comes after the runs, with an empty `run_id`. Its `outstanding` has its times and count.
+        Skipped occurrences that have no run are listed only with `outstanding=True`, after the runs. Consecutive ones
+        then share an item, which has an empty `run_id`, and their times and count in its field `outstanding`.
 
         Args:
-            since: with `until`, bounds the due time, inclusively.
+            since: the earliest due time to include, and `until` the latest.
             task: a task's name, or `endpoint:NAME` for webhooks.
             prefix: the start of a one-off job's ID.
             host: where the latest attempt ran.
@@ -120,8 +121,8 @@ class RunOperations(BaseOperations):
     def decisions(self, schedule: str | None = None, *, namespace: str | None = None) -> Pages[PendingDecision]:
         """Iterate over all work that awaits a person's decision, as `fencepost recover` and the console list it.
 
-        An item is a run, which `rerun` or `resolve` settles, or a range of skipped occurrences, which has no `run_id` and
-        needs `backfill` or `resolve_range`. Check its `advice` for cautions before you run it.
+        An item is a run, which `rerun` or `resolve` settles, or a range of skipped occurrences, which has no `run_id`
+        and needs `backfill` or `resolve_range`. Before you run it, check its `advice` for a risk of repeating work.
         """
         call = api.decisions(namespace=namespace, schedule=schedule)
 

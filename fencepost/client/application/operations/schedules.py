@@ -87,8 +87,9 @@ class ScheduleOperations(BaseOperations):
         """Create the schedule `NAMESPACE/NAME`, or replace its whole definition.
 
         Args:
-            task: as in `submit`, like `args`, `run_timeout` and `retry_on`. Use a name if `params` supply an argument.
-            force: as in `apply`, like `immediately`.
+            task: `fencepost.call(...)`, or a task's name with `args`. Use a name if the schedule's `params` supply an
+                argument. `run_timeout` and `retry_on` are as in `submit`.
+            force: accept an edit that would repeat or lose work. See `apply`, also for `immediately`.
             settings: other keys of a schedule file, such as `timezone`, `jitter="5m"` or `webhook={"endpoint": "crm"}`.
                 The server validates them.
 
@@ -122,7 +123,7 @@ class ScheduleOperations(BaseOperations):
         Args:
             force: apply although it would repeat work that is not idempotent, or lose required work without a record.
                 Otherwise that raises `Refused`, whose message has the fix.
-            immediately: make new times take effect at once, even if that repeats or leaves out a period.
+            immediately: change a schedule's times at once, even if a day or other period then gains or loses a run.
         """
         if isinstance(schedules := definitions.get("schedules"), list | tuple):
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
@@ -173,8 +174,8 @@ class ScheduleOperations(BaseOperations):
         The result has `queued_behind` if the run waits for an earlier one, as it does during a backfill or rerun.
 
         Args:
-            period: under `once`, the period whose work the run does, such as `"2027-05"`. Its job receives the scheduled
-                time of that period's occurrence.
+            period: if the schedule has `once`, the period whose work the run does, such as `"2027-05"`. Its job
+                receives the scheduled time of that period's occurrence.
             force: run although the schedule's `once` refuses it, even if its period has already run.
             because: the reason, for the audit log. `force` requires it.
         """
@@ -201,11 +202,11 @@ class ScheduleOperations(BaseOperations):
         Those that it does not run are in the result's `left`, each with the reason.
 
         Args:
-            since: with `until`, bounds the scheduled time, inclusively. A date is a whole day in the schedule's zone.
-            include_skipped: also run occurrences that were skipped, except by an exclusion or a shadow schedule.
-            force: also run those that may already have run: pruned, before a restore, or under an earlier definition.
-                It also runs those beyond `max_runs`.
-            succeeded: like `force`, and even if a manual run did their work, or it succeeded in lost history.
+            since: the first scheduled time to include, and `until` the last. A date is a whole day in the schedule's zone.
+            include_skipped: also run occurrences that were skipped, except by `exclude` or while `shadow` was set.
+            force: also run occurrences that may already have run, because their records were pruned or lost in a
+                restore, or an earlier definition covered them. It also runs those beyond `max_runs`.
+            succeeded: like `force`, and even if a manual run did their work, or a restore lost their success.
         """
         run_submission_checks()
         first, last = to_time_range(since, until)
@@ -231,8 +232,8 @@ class ScheduleOperations(BaseOperations):
             period: such as `"2027-05"`. It can be any period up to the next one that has an occurrence.
 
         Raises:
-            Refused: a run of the period is unfinished, the period is out of range, or it is paid and `outcome` is
-                `not_needed`.
+            Refused: a run of the period is unfinished, the period is out of range, or its work was done and `outcome`
+                is `not_needed`.
         """
         check_resolution(outcome, because)
         body = ResolvePeriodBody(*split_name(schedule), period, outcome)

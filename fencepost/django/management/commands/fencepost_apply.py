@@ -9,14 +9,14 @@ from fencepost.django.cli_command import CliCommand
 _FLAGS: Final = {
     "dry-run": "show the changes without applying them; exit with 10 if there are any",
     "prune": "also delete the schedules that this project or set declared before and now omits, in the namespaces that it uses",
-    "strict": "also refuse an apply that infers a rename, or only might repeat or drop work",
+    "strict": "also refuse if the apply looks like a rename, or might repeat or drop work",
     "yes": "prune without asking for confirmation",
     "force": "apply although it would repeat work that is not idempotent, or lose required work without a record",
     "immediately": "make new times take effect at once, even if that repeats or leaves out a period",
 }
 _VALUES: Final = {
-    "set": "name of the set that owns these definitions; needed if two projects share a namespace",
-    "config": "client configuration (default: $FENCEPOST_CLIENT_SECRET or $FENCEPOST_CONFIG, then .fencepost/operator.toml)",
+    "set": "group name under which --prune tracks these definitions; needed if two projects share a namespace",
+    "config": "client configuration (default: $FENCEPOST_CONFIG or $FENCEPOST_CLIENT_SECRET, then .fencepost/operator.toml, then /etc/fencepost/operator.toml)",
     "key": "operation key, to retry a change whose outcome is unknown",
     "because": "reason to record in the audit log",
 }

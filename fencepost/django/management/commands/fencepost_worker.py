@@ -23,9 +23,8 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Add `--config` and `--hand-over`."""
-        parser.add_argument(
-            "--config", type=Path, metavar="FILE", help="worker.toml (default: $FENCEPOST_WORKER_SECRET)"
-        )
+        description = "worker.toml (default: the settings in $FENCEPOST_WORKER_SECRET)"
+        parser.add_argument("--config", type=Path, metavar="FILE", help=description)
         parser.add_argument(
             "--hand-over", action="store_true", help="on shutdown, leave isolated tasks running for the next worker"
         )
