@@ -254,7 +254,7 @@ def add_change(commands: Commands, name: str, description: str, handler: Handler
     """Add a mutating command, with `--key` and `--because`."""
     command = add_api_command(commands, name, description, partial(_run_mutating_command, handler))
     command.add_argument(
-        "--key", metavar="K", help="after exit code 3, retry with the printed key, so that the change applies only once"
+        "--key", metavar="K", help="operation key printed with exit code 3; a retry with it applies the change once"
     )
     command.add_argument("--because", metavar="TEXT", type=text_argument, help="reason to record in the audit log")
     return command

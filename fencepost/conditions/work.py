@@ -131,7 +131,7 @@ def _blockers(pool: str, status: StatusForm) -> list[ConditionKey]:
     "warning",
     subject="namespace",
     cause="A namespace has more work than the cluster can start.",
-    next_step=f"Reduce their load or add capacity; see {cite('docs/jobs/limit-concurrency.md')}.",
+    next_step=f"Reduce the load or add capacity; see {cite('docs/jobs/limit-concurrency.md')}.",
 )
 def _overloaded(status: StatusForm) -> Iterator[Finding]:
     for name, since in (status.overloaded or {}).items():

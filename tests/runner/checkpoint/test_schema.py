@@ -57,7 +57,7 @@ def test_sql_and_table_agree_on_what_holds_capacity_and_what_is_open() -> None:
     assert queries.attempts(driver.db, "r") == attempts
 
 
-BOUNDED = ("schedules", "pools", "stored", "head", "heads", "CONSTANT", "json_each")
+BOUNDED = ("schedules", "pools", "stored", "head", "heads", "found", "CONSTANT", "json_each")
 """What may be walked through from end to end: as much as people wrote, and what a bounded look found."""
 
 
