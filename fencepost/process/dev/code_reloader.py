@@ -61,6 +61,7 @@ class CodeReloader:
         self._checked = found
         names = abbreviate([os.path.relpath(each) for each in edited])
         errors = [] if result.loaded.is_imported else result.loaded.errors  # the apply prints the others
-        outcome = "the worker keeps the previous code" if errors else "reloading"
+        # An earlier reload may already have stopped the worker, so claim nothing about the previous code.
+        outcome = "not reloading until that is fixed" if errors else "reloading"
         self._write("\n".join(map(cell, [*errors, f"{names} changed; {outcome}"])))
         return None if errors else result

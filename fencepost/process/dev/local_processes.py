@@ -97,6 +97,7 @@ class LocalProcesses:
             is_reloadable=self._is_dev and bool(modules),
             variables={LOCAL_CONFIG_VARIABLE: str(self._folder / "operator.toml")},
             on_link=self._terminal.serve_worker,
+            has_started=lambda: not self._is_dev or self._terminal.incarnation is not None,
         )
 
     def start_console(self) -> None:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from fencepost import dev_link
 from fencepost.config.worker_variables import OVERRIDES
-from fencepost.errors import Failure
+from fencepost.errors import Exit, Failure
 from fencepost.full_disk import full_disk_advice
 
 ERROR_PREFIX: Final = "fencepost: "
@@ -23,7 +23,7 @@ LOG_TAIL_BYTES: Final = 4096
 STOP_TIMEOUT_S: Final = 45.0
 """Covers a stopping worker's wait of up to `drain_s` for webhooks in flight. A second Ctrl-C skips the wait."""
 MIN_UPTIME_S: Final = 10.0
-"""A process that exits sooner counts as a failed start."""
+"""A process that exits sooner counts as a failed start. So does a usage error, or an exit before `has_started`."""
 MAX_FAILED_STARTS: Final = 3
 EXIT_POLL_S: Final = 0.02
 
@@ -82,6 +82,7 @@ class SupervisedProcess:
         variables: Mapping[str, str] | None = None,
         descriptors: Sequence[int] = (),
         on_link: Callable[[socket.socket], None] | None = None,
+        has_started: Callable[[], bool] = lambda: True,
     ) -> None:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
 
@@ -95,6 +96,7 @@ class SupervisedProcess:
             variables: added to its environment.
             descriptors: inherited at each start.
             on_link: at each start, receives its own copy of this end of that socket.
+            has_started: returns False if the latest process is known not to have finished starting.
         """
         self._name, self._argv, self._log, self._write, self._mono_s = name, argv, log, write, mono_s
         self._blocked = [signal.SIGTERM] if defers_sigterm else []
@@ -102,7 +104,7 @@ class SupervisedProcess:
         self._failed_starts = 0
         self._is_first_start = True
         self._is_dev, self._is_reloadable = is_dev, is_reloadable
-        self._on_link = on_link
+        self._on_link, self._has_started = on_link, has_started
         self._successor: _Child | None = None
         self.is_reloading = self._awaits_edit = False
         self._start(self._spawn())
@@ -194,7 +196,8 @@ class SupervisedProcess:
             return
         reason = _exit_reason(self._log) if code > 0 else ""
         exit_text = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {_signal_name(-code)}"
-        self._failed_starts = self._failed_starts + 1 if self._mono_s() - self._started_s < MIN_UPTIME_S else 0
+        has_run = self._mono_s() - self._started_s >= MIN_UPTIME_S and code != Exit.USAGE and self._has_started()
+        self._failed_starts = 0 if has_run else self._failed_starts + 1
         if self._is_reloadable and not self._is_first_start and (reason or self._failed_starts == MAX_FAILED_STARTS):
             self._awaits_edit = True
             self._write(f"{self._name} {exit_text}, and will start again after the next edit; its log is {self._log}")

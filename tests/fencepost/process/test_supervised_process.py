@@ -11,11 +11,11 @@ from fencepost.process.dev.supervised_process import MIN_UPTIME_S, SupervisedPro
 from tests.support.processes import wait_for
 
 
-def kept(folder: Path, script: str, messages: list[str], life_s: float) -> SupervisedProcess:
+def kept(folder: Path, script: str, messages: list[str], life_s: float, **options) -> SupervisedProcess:
     """Run a script whose every life takes so long, by its keeper's clock."""
     looks = iter(range(1_000_000))
     line = ["/bin/sh", "-c", script]
-    return SupervisedProcess("worker", line, folder / "log", messages.append, lambda: next(looks) * life_s)
+    return SupervisedProcess("worker", line, folder / "log", messages.append, lambda: next(looks) * life_s, **options)
 
 
 def test_a_crash_loop_is_given_up_with_its_reason(tmp_path: Path) -> None:
@@ -43,6 +43,14 @@ def test_a_process_that_ran_for_a_while_is_always_restarted(tmp_path: Path) -> N
     wait_for("many lives", lambda: process.restart_if_exited() or len(messages) > 5)
     process.stop()
     assert "worker was killed by SIGKILL, and was restarted" in messages[-1]
+
+
+@pytest.mark.parametrize(("script", "has_started"), [("exit 2", True), ("kill -9 $$", False)])
+def test_a_failing_start_is_given_up_however_long_it_takes(tmp_path, script, has_started):
+    messages = []
+    process = kept(tmp_path, script, messages, MIN_UPTIME_S, has_started=lambda: has_started)
+    with pytest.raises(Failure):
+        wait_for("the end", lambda: process.restart_if_exited() or len(messages) > 2)
 
 
 def test_a_process_killed_by_a_real_time_signal_is_restarted(tmp_path):

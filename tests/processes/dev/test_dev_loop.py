@@ -59,7 +59,7 @@ def test_an_edit_is_loaded_once_it_is_valid_and_running_tasks_have_finished(proj
         job = client.submit("slow", namespace="demo", id="a", retry={"attempts": 3})
         wait_for_line(output, "slow began")
         (project / "jobs.py").write_text("def greet(")
-        wait_for_line(output, "(jobs.py, line 1)\njobs.py changed; the worker keeps the previous code")
+        wait_for_line(output, "(jobs.py, line 1)\njobs.py changed; not reloading")
         (project / "jobs.py").write_text(JOBS.format(parameter="person", value="Bob"))
         wait_for_line(output, "the reload waits for in-process tasks to finish: ")  # `greet` may be running too
         wait_for_line(output, "slow (demo/job:a); if one hangs")
