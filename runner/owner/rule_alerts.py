@@ -311,7 +311,11 @@ class RuleAlerts:
         """End an alert. If its task pages daily, its reader must not take the following silence for health."""
         text = ", ".join(f"{number} {each}" for each, number in endings.items())
         if daily_page_ms:
-            text += f"; the next page about single jobs waits until {format_timestamp(daily_page_ms + REMIND_AFTER_MS)}"
+            text += (
+                ". Another page like this about the same task's one-off jobs waits until"
+                f" {format_timestamp(daily_page_ms + REMIND_AFTER_MS)}, unless they are declared required."
+                " No other page is delayed"
+            )
         elif len(endings) == 1:
             text = ""
         ending = next(each for each in _LEAST_FIXED_FIRST if each in endings)

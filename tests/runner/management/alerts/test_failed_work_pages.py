@@ -187,6 +187,17 @@ async def test_a_restarted_owner_neither_advances_nor_adds_the_daily_wait(first)
     assert stored == [(site.clock.now_ms - (DAY_MS if first else 0),)], "a page deletes those of the day before"
 
 
+@pytest.mark.parametrize(("task", "settings"), [("mail", {}), ("pay", {"required": True})])
+async def test_the_daily_wait_delays_neither_another_task_nor_declared_jobs(task, settings):
+    site = await PagedSite().subscribe()
+    (await site.job()).fails()
+    await site.pages(13)
+    await site.post("/v1/resolve", {"run_id": site.run_id, "outcome": "done"})
+    assert await site.pages(13) == [("outstanding/demo/pay", "resolved")]
+    (await site.job(1, call={"task": task}, **settings)).fails()
+    assert await site.pages(13) == [(f"outstanding/demo/{task}", "critical")]
+
+
 async def test_two_problems_of_one_task_that_begin_together_have_an_alert_each():
     site = await PagedSite().subscribe()
     await an_optional_run_fails(site)
