@@ -14,7 +14,7 @@ from fencepost.cli.recover.undecided import list_decisions
 from fencepost.client import api
 from fencepost.client.records import is_of_job
 from fencepost.client.review import as_sentence
-from fencepost.errors import Exit, Failure, Uncertain
+from fencepost.errors import BadRequest, Exit, Failure, Uncertain
 from fencepost.manual import cite
 
 
@@ -29,6 +29,10 @@ def recover(session: Session) -> Exit:
         status = session.client.full_status().value
         remaining = summary.list_remaining(session)
         rest = list(summary.describe_rest(session, status, remaining))
+    except BadRequest:  # as from an older voter, which would refuse a second session too
+        if session.changes or session.unconfirmed:
+            session.dialog.show("", *summary.describe_changes(session), *summary.describe_unsettled(session), "")
+        raise
     except (KeyboardInterrupt, Failure, Uncertain) as error:
         resume = f"Run `{session.scope.command}` again. It continues from what the cluster has recorded."
         session.dialog.show("", *summary.describe_changes(session), *summary.describe_unsettled(session), "", resume)
