@@ -187,7 +187,8 @@ class Fleet:
         elif omitting := [each for each in in_namespace if pool in each.omitted_pools]:
             message = f"worker {omitting[0].worker} may serve pool {pool} but does not list it: {UNLIST_POOLS_HINT}"
         else:
-            message = f"no connected worker serves {scope}: start one that does, or {SERVE_POOL_HINT}"
+            fix = SERVE_POOL_HINT if self._connected else "wait if one is starting"
+            message = f"no connected worker serves {scope}: start one that does, or {fix}"
         return TargetProblem("pool", pool, message)
 
     def _diagnose_target(

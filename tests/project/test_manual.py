@@ -24,6 +24,7 @@ from tests.project import variable_reference
 from tests.support.examples import write_python_examples
 from tests.support.one_machine import dev
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
+from tests.support.required import site_with
 
 DOCS = ROOT / "docs"
 GUIDES = "\n".join(
@@ -92,6 +93,15 @@ def test_every_skip_reason_is_documented():
     documented = set(re.findall(r"(?m)^\| `(\w+)` \|", section))
     of_once = {PERIOD_HELD, PERIOD_OMITTED, UPSTREAM_SETTLED}
     assert documented == {*planned, *REPLAYABLE, *verdicts, *of_once, WITHDRAWN, UNRECORDED} - not_skips
+
+
+async def test_the_quickstart_draws_no_warning(tmp_path):
+    (schedule,) = re.findall(r"(?s)```toml\n(.*?)```", (DOCS / "start" / "quickstart.md").read_text())
+    (tmp_path / "schedules.toml").write_text(schedule)
+    site = await site_with()
+    await site.cli(f"apply -f {tmp_path / 'schedules.toml'}")
+    for command in ("trigger", "disable", "enable"):
+        assert not (await site.named(f"/v1/{command}", "hello")).get("warnings")
 
 
 @pytest.mark.processes

@@ -5,6 +5,7 @@ from collections.abc import Collection
 
 from fencepost.runner.management.api.runs import run_routes
 from fencepost.runner.schedule_spec import PoolSpec
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import VERSION, Poll
 from fencepost.worker.protocol.targets import supported_extensions
 from tests.support.clock import simulate
@@ -34,6 +35,7 @@ def test_show_reports_an_unserved_pool_after_the_startup_grace_period() -> None:
                 " or add it to a worker: if `init` created the worker, extend `pools` of its [[principal]] on every voter"
                 " and reload them; if it was invited, run `fencepost worker pools NAME POOL,...`; see `fencepost status`"
             )
+            assert "principal" not in Fleet([]).diagnose(None, "gpu", "demo").message, "no worker could be given it"
             full = FakeWorker(one, "w2", "i2", "l2", slots=0, pools=frozenset({"gpu"}))
             await full.poll()
             assert waits_for(one, run_id) == generic
