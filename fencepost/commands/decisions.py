@@ -2,7 +2,8 @@
 
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from fencepost.cli.arguments import schedule_or_job_name
@@ -13,6 +14,7 @@ from fencepost.cli.text import outstanding_text
 from fencepost.client import api
 from fencepost.client.formatting import plural, printable
 from fencepost.client.grouping import group_by
+from fencepost.error_digest import digest_stored_error, find_identifiers
 from fencepost.errors import Exit
 from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.wording import abbreviate
@@ -27,9 +29,7 @@ _CAUSES: Final = {
 
 
 def register(commands: Commands) -> None:
-    description = (
-        "List the work that awaits a decision. A terminal gets one entry for each group, and a pipe every item."
-    )
+    description = "List the work that awaits a decision. A terminal gets one entry for each kind of failure, and a pipe every item."
     decisions = add_read(commands, "decisions", description, _list_decisions)
     decisions.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
     description = "show only this schedule, and the dependants that no longer wait for it"
@@ -51,10 +51,21 @@ def _list_decisions(arguments: Namespace, shell: Shell) -> Exit:
                 shell.write(shell.render(_describe_all(items), arguments.local), page.json)
     else:
         items = [item for page in shell.read_pages(call.with_query(fold=True)) for item in page.value]
-        for group in group_by(items, lambda item: (item.group or item.key, item.cause)):
-            shell.write(shell.render(list(_describe_group(group)), arguments.local), None)
+        groups = group_by(items, lambda item: (item.group or item.key, item.cause))
+        for alike in group_by(groups, lambda group: _failure_of(group[0])):
+            shell.write(shell.render(list(_describe_group([*chain(*alike)])), arguments.local), None)
     shell.write(shell.render([_footer(items)], arguments.local), None)
     return Exit.DONE
+
+
+def _failure_of(item: DecisionForm) -> Hashable:
+    """Return a key that is equal for the same failure of the same work in any namespace. A group has only one."""
+    identifiers = find_identifiers(item.job_id, item.call.args if item.call else {})
+    errors = tuple(digest_stored_error(each, identifiers) for each in item.errors)
+    if not errors or None in errors or item.advice is None:
+        return item.key, item.cause
+    work = item.schedule, item.task, item.endpoint
+    return work, item.cause, item.state, item.reason, errors, item.advice.verdict_text, *item.advice.assessment.rows
 
 
 def _footer(items: Sequence[DecisionForm]) -> str:
@@ -70,14 +81,14 @@ def _describe_all(items: Sequence[DecisionForm]) -> list[Part]:
 
 
 def _describe_group(group: Sequence[DecisionForm]) -> Iterator[Part]:
-    """Yield what items that one answer may cover have in common. Their commands differ, so none is printed."""
+    """Yield what items with the same failure have in common. Their commands differ, so none is printed."""
     first = group[0]
     if (len(group) == 1 and not first.alike) or first.advice is None:
         yield from _describe(first)
         return
     noun = "job" if first.job_id else "run" if first.run_id else "scheduled run"
-    names = abbreviate(list(dict.fromkeys(item.name for item in group)))
-    work = f"{first.namespace}/{first.task or first.endpoint}" if first.job_id else names
+    names = (f"{item.namespace}/{item.task or item.endpoint}" if item.job_id else item.name for item in group)
+    work = abbreviate(list(dict.fromkeys(names)))
     count = plural(sum(item.count + len(item.alike) for item in group), noun)
     until = max(at for item in group for at in (item.until, *(each.at for each in item.alike)))
     yield Bad(f"{count} of {work}, due {first.at} to {until}: {outstanding_text.outcome(first.advice)}.")

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from fencepost.conditions import failing, late, outstanding, unconfirmed
 from fencepost.conditions.definition import Condition
 from fencepost.conditions.pages import PageContents
+from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.models.status.conditions import ConditionKey
 
 _ABOUT_RUNS: Final = frozenset({unconfirmed.NAME, outstanding.NAME, late.NAME, failing.NAME, "past_timeout"})
@@ -61,6 +62,16 @@ class Incident:
         """When it last happened; None for a lasting state, such as a missing worker."""
         times = (each.finding.at for each in self.causes if each.finding.at)
         return max(times, key=datetime.fromisoformat, default=None)
+
+    def runs_by_error(self, decisions: Sequence[DecisionForm]) -> dict[str, list[DecisionForm]]:
+        """Return its failed runs among some decisions, which may be only a sample. The commonest error comes first."""
+        names = {each.names for each in self.causes if each.finding.awaits_decision and each.type.is_failed_work}
+        by_error: dict[str, list[DecisionForm]] = {}
+        for each in reversed(decisions):
+            work = f"{each.namespace}/{each.schedule or each.task or f'endpoint:{each.endpoint}'}"
+            if each.errors and each.cause in {"outstanding", "interrupted", "failed"} and work in names:
+                by_error.setdefault(each.errors[-1], []).append(each)
+        return dict(sorted(by_error.items(), key=lambda pair: -len(pair[1])))
 
 
 def _together(conditions: Iterable[Condition]) -> PageContents:
@@ -115,12 +126,12 @@ def _repeats_other_runs(condition: Condition, by_key: Mapping[ConditionKey, Cond
 
 
 def _urgency(incident: Incident) -> tuple[int, float]:
-    """Order critical lasting states first, then events from the newest, so that an old failure hides no outage."""
+    """Order critical lasting states first, then unknown outcomes, and then other events from the newest."""
     if incident.at is not None:
-        return 1, -datetime.fromisoformat(incident.at).timestamp()
+        return (1 if incident.name == unconfirmed.NAME else 2), -datetime.fromisoformat(incident.at).timestamp()
     if incident.is_critical or incident.name in _STOP_ALL_WORK:
         return 0, 0.0
-    return (3 if incident.is_information else 2), 0.0
+    return (4 if incident.is_information else 3), 0.0
 
 
 def _root_cause(condition: Condition, by_key: Mapping[ConditionKey, Condition]) -> Condition:

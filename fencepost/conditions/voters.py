@@ -122,7 +122,8 @@ def _replacement_not_connected(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="voter",
     cause="A voter is stopped or runs a release that is too old, or the network to it is down.",
-    next_step=f"Restart the runner or fix the network. If a disk or host is lost, see {cite('docs/operate/hosts.md')}.",
+    next_step="Wait if the voter is starting; otherwise restart it or fix the network. If a disk or host is lost, see"
+    f" {cite('docs/operate/hosts.md')}.",
 )
 def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
     outdated = {voter.name for voter in status.voters if voter.outdated}

@@ -19,7 +19,7 @@ INTRODUCTION = """\
 Client commands use the [HTTP API](http-api.md). A runner also accepts them on [standard input](stdin.md).
 Output has colors and relative times on a terminal, and plain columns in a pipe.
 A terminal omits columns that do not fit, and internal counters that explain no problem. A pipe gets every column, and `--json` every field.
-On a terminal, `status` lists each incident once, with the newest first, and `show` leaves out permits and routine reports. To see everything, pipe either through `cat`.
+On a terminal, `status` lists each incident once, with unknown outcomes before the newest failures, and `show` leaves out permits and routine reports. To see everything, pipe either through `cat`.
 
 `NS/NAME` is a namespace and a name. `ISO` is an ISO 8601 timestamp. `RUN` is a run ID or its last 8 digits.
 If an abbreviation matches several runs, the command lists them and changes nothing.

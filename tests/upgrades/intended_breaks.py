@@ -33,6 +33,7 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         r"(events|show \S+|unknown) -> table (AT, column (09|10)|N, column (08|09|10|11)|SCHEDULE, column (07|08|09|10))": (
             "no columns of internal counters"
         ),
+        r"status -> table WORKER, column (04|05)": "no columns of internal counters",
     },
     "mcp": {
         **_CAUTION_FACTS,

@@ -1,6 +1,6 @@
 """Output of `fencepost status`: the quorum first, then problems, then details."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET
@@ -37,18 +37,19 @@ def status(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> Page:
     runs = ", ".join(
         f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
     )
-    footer = ["", *_workers_section(view), "", f"Recorded runs: {runs or 'none'}.", _describe_backup(view)]
+    generation = f", generation {view.generation}" if view.generation > 1 else ""  # only a restore raises it
+    versions = f"Cluster version {view.cluster_version}{generation}, tzdata {view.tzdata}."
+    footer = ["", *_workers_section(view), "", f"Recorded runs: {runs or 'none'}.", _describe_backup(view), versions]
     summary, *problems = headline(view, decisions)
     voters: list[Part] = ["", _voters_table(view)]
-    in_full = [*voters, *footer, _describe_reporter(view)]
+    in_full = [*voters, *footer]
     are_voters_well = view.owner is not None and health.quorum(view).available == len(view.voters)
     is_single_server = are_voters_well and len(view.voters) == 1  # its user need not know of voters and owners
-    if decisions or _has_problem(view):
+    if decisions or view.owner is None or _has_problem(view):
         rest = [*([] if are_voters_well else voters), *_summarize_workers(view)]
-    elif is_single_server:
-        rest = [*footer, f"Running with cluster version {view.cluster_version}, tzdata {view.tzdata}."]
+        rest += [] if view.owner else [versions]  # a cluster whose version is too old has no owner
     else:
-        rest = in_full
+        rest = footer if is_single_server else in_full
     return [
         ByDestination(terminal=[] if is_single_server else [summary], pipe=[summary]),
         *problems,
@@ -107,32 +108,14 @@ def _describe_backup(view: StatusForm) -> str:
     return f"No backup recorded. See {guide} to schedule one."
 
 
-def _describe_reporter(view: StatusForm) -> str:
-    """Identify the responding voter. Without an owner, add its position in the history, to compare with the others'."""
-    details = [
-        f"cluster id {view.cluster_id}",
-        f"generation {view.generation}",
-        f"cluster version {view.cluster_version}",
-        f"role {view.role}",
-    ]
-    if view.owner is None:
-        details += [
-            f"epoch {view.epoch}",
-            f"revision {view.revision}",
-            f"term {view.term}",
-            f"applied index {view.applied_index}",
-        ]
-    return f"Reported by {view.node}: {', '.join(details)}, tzdata {view.tzdata}."
-
-
 def _voters_table(view: StatusForm) -> Table:
-    """Tabulate the voters. A terminal shows indexes and disks only if there is no owner or a voter cannot vote."""
+    """Tabulate the voters. A terminal shows indexes and disks only if a connected voter cannot vote."""
     rows = [
         (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
         for each in view.voters
     ]
     connected = sum(each.connected for each in view.voters)
-    is_in_step = view.owner is not None and health.quorum(view).available == connected
+    is_in_step = health.quorum(view).available == connected
     headings = ("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK")
     return Table(headings, rows, droppable=("DISK",), hidden=("APPLIED INDEX", "DISK") if is_in_step else ())
 
@@ -160,26 +143,25 @@ def _workers_table(view: StatusForm) -> Table:
     rows: list[tuple[str | None, ...]] = []
     for credential, workers in health.workers_by_credential(view).items():
         rows += [
-            (each.name, f"{each.last_contact_s:.1f} s ago", each.drained, each.incarnation, format_slots(each.places))
+            (each.name, f"{each.last_contact_s:.1f} s ago", each.drained, format_slots(each.places))
             for each in workers[:MAX_INSTANCES]
         ]
         if len(workers) > MAX_INSTANCES:
-            rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
-    headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
+            rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, ""))
+    headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "SLOTS USED")
     is_any_drained = any(each.drained for each in view.workers or ())
-    hidden = ("INCARNATION",) if is_any_drained else ("INCARNATION", "DRAINED SINCE")
-    return Table(headings, rows, empty="No workers.", hidden=hidden)
+    return Table(headings, rows, empty="No workers.", hidden=() if is_any_drained else ("DRAINED SINCE",))
 
 
 def _worker_scopes(view: StatusForm) -> Iterator[str]:
-    """Yield a line for each distinct scope, with the credentials that have it."""
+    """Yield a line for each distinct scope, with the credentials that have it; none if no worker is restricted."""
     holders: dict[str, dict[str, None]] = {}
     for credential, workers in health.workers_by_credential(view).items():
         for each in workers:
             if each.namespaces is not UNSET:
                 holders.setdefault(format_worker_scope(each.namespaces, each.pools), {})[credential] = None
-    for scope, credentials in holders.items():
-        yield f"Scope of {', '.join(credentials)}: {scope}."
+    if holders.keys() != {format_worker_scope(None, None)}:
+        yield from (f"Scope of {', '.join(credentials)}: {scope}." for scope, credentials in holders.items())
 
 
 def _describe_incidents(incidents: Sequence[Incident], decisions: Sequence[DecisionForm]) -> Iterator[Part]:
@@ -194,10 +176,10 @@ def _describe_incidents(incidents: Sequence[Incident], decisions: Sequence[Decis
             yield Dated(incident.at, style(text))
         else:
             yield style(text if incident.is_information else f"- {text}")
-        yield from _describe_errors(contents, _failed_runs(incident, decisions))
+        yield from _describe_errors(contents, incident.runs_by_error(decisions))
         for symptom in incident.consequences:
             yield f"  {symptom.summary}"
-            yield from _describe_errors(symptom, ())
+            yield from _describe_errors(symptom, {})
         if undecided and incident is undecided[-1]:
             if further := [each for each in decisions if each.cause in _WITHOUT_CONDITION]:
                 yield _describe_further_work(further)
@@ -209,32 +191,22 @@ def _describe_further_work(decisions: Sequence[DecisionForm]) -> Part:
     return Warn(f"- {kind} work awaits a decision: {abbreviate(list(dict.fromkeys(each.name for each in decisions)))}.")
 
 
-def _failed_runs(incident: Incident, decisions: Sequence[DecisionForm]) -> list[DecisionForm]:
-    """Return the runs of an incident that have an error, as far as the first decisions include them."""
-    names = {each.names for each in incident.causes if each.finding.awaits_decision and each.type.is_failed_work}
-    return [
-        each
-        for each in decisions
-        if each.errors and each.cause in {"outstanding", "interrupted", "failed"} and _work_of(each) in names
-    ]
+def _describe_errors(contents: PageContents, by_error: Mapping[str, Sequence[DecisionForm]]) -> list[str]:
+    """Return the latest run's error or, if the runs failed differently, the commonest errors with their runs.
 
-
-def _work_of(item: DecisionForm) -> str:
-    return f"{item.namespace}/{item.schedule or item.task or f'endpoint:{item.endpoint}'}"
-
-
-def _describe_errors(contents: PageContents, runs: Sequence[DecisionForm]) -> list[str]:
-    """Return the latest run's error or, if the runs failed differently, the first errors with their runs."""
+    Args:
+        by_error: the runs that were read. They are counted only if they are all of the problem's runs.
+    """
     latest = contents.first.finding
-    by_error: dict[str, list[str]] = {}
-    if latest.error and all(each.run_id != latest.run_id for each in runs):
-        by_error[latest.error] = ["the latest"]
-    for each in reversed(runs):
-        by_error.setdefault(each.errors[-1], []).append(each.name if each.job_id else f"{each.name} at {each.at}")
-    if len(by_error) <= 1:
-        return [f"  Error: {cell(latest.error)}"] if latest.error else []
-    lines = [
-        f"  {cell(first)}{f' and {len(others)} more' if others else ''}: {cell(error)}"
-        for error, (first, *others) in list(by_error.items())[:MAX_PER_TYPE]
-    ]
-    return [*lines, "  There are further errors."] if len(by_error) > MAX_PER_TYPE else lines
+    is_complete = sum(map(len, by_error.values())) >= contents.count
+    labels = {}
+    for error, (first, *others) in by_error.items():
+        more = f" and {len(others)} more" if is_complete else " and others"
+        labels[error] = (first.name if first.job_id else f"{first.name} at {first.at}") + (more if others else "")
+    if latest.error and all(each.run_id != latest.run_id for runs in by_error.values() for each in runs):
+        labels.setdefault(latest.error, "the latest")
+    if len(labels) <= 1:
+        label = "Error" if is_complete or contents.count == 1 else "Latest error"
+        return [f"  {label}: {cell(latest.error)}"] if latest.error else []
+    lines = [f"  {cell(label)}: {cell(error)}" for error, label in list(labels.items())[:MAX_PER_TYPE]]
+    return [*lines, "  There are further errors."] if len(labels) > MAX_PER_TYPE else lines

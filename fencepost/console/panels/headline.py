@@ -63,10 +63,10 @@ def findings(
     unknown_runs = unknown_runs or sum(each.finding.count for each in of_hosts)
     has_others = any(each.causes[0].problem not in OWN_HEADLINE for each in problems)
     if unknown_runs or has_others:
-        count, noun = (len(problems), "problem") if has_others else (unknown_runs, "run")
         note = "No run is retried while its outcome is unknown." if unknown_runs else ""
-        title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
-        yield Finding("human", title, note)
+        of_problems = f"{plural(len(problems), 'problem needs', 'problems need')} attention"
+        of_runs = f"{plural(unknown_runs, 'run has', 'runs have')} an unknown outcome"
+        yield Finding("human", of_problems if has_others else of_runs, note)
     if outstanding := sum(status.outstanding_counts.values()):
         title = f"{plural(outstanding, 'run is', 'runs are')} outstanding"
         detail = "Outstanding work stays listed until it succeeds or is resolved."

@@ -90,11 +90,11 @@ def test_a_pipe_keeps_every_detail():
     assert len([line for line in status.splitlines() if line.startswith("- ") and "payout" in line]) == 1
 
 
-@pytest.mark.parametrize("command", ["show RUN", "runs", "why demo/payout", "schedules", "unknown"])
+@pytest.mark.parametrize("command", ["show RUN", "runs", "why demo/payout", "schedules", "unknown", "status"])
 def test_a_pipe_gets_no_internal_counters(command):
     site = killed_payout()
     text = cli_output(site.voter, command.replace("RUN", site.run_id).split()).partition("Without a terminal")[0]
-    internals = ("incarnation", "epoch", "permit", "revision", "token", "attest")
+    internals = ("incarnation", "epoch", "permit", "revision", "token", "attest", "generation", "leader", "scope")
     assert [word for word in internals if word in text.lower()] == []
 
 
@@ -108,6 +108,28 @@ def test_the_newest_failure_comes_first():
     retried, interrupted = [each for each in problems(site) if " ago: " in each]
     assert "demo/payout is being retried" in retried
     assert "order-7" in interrupted
+
+
+def test_an_unknown_outcome_comes_before_a_newer_failure():
+    site = started_job()
+    site.lose()
+    site.clock.now_ms += 1_000
+    start_job(site, "mail")
+    site.fails()
+    unknown, failed = [each for each in problems(site) if " ago: " in each]
+    assert ("order-7" in unknown, "mail-0" in failed) == (True, True)
+
+
+def test_a_sample_of_errors_is_not_counted_and_the_commonest_comes_first(monkeypatch):
+    monkeypatch.setattr("fencepost.commands.status.MAX_DECISIONS", 3)
+    site = Payouts()
+    for n, error in enumerate(["OSError: refused"] * 4 + ["KeyError: iban"]):
+        site.clock.now_ms += 1_000
+        start_job(site, "mail", n)
+        site.fails(tail=error)
+    errors = [line for line in cli_output(site.voter, ["status"]).splitlines() if "Error: " in line]
+    assert [line.rpartition(": ")[2] for line in errors] == ["refused", "iban"]
+    assert not re.search(r"\d more", errors[0])
 
 
 @pytest.mark.parametrize("cause", ["timeout", "shutdown", "kill"])

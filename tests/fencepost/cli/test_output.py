@@ -171,7 +171,7 @@ def test_status_lists_voting_rights_and_unseen_workers():
         ("node2", {"behind": True}, True),
         ("node2", {"suffrage": "catching_up"}, True),
         ("node2", {"disk_full": True}, True),
-        (None, {}, True),
+        (None, {}, False),
     ],
 )
 def test_status_shows_raft_counters_only_where_they_explain_a_problem(owner, peer, has_indexes):
@@ -179,7 +179,7 @@ def test_status_shows_raft_counters_only_where_they_explain_a_problem(owner, pee
     voters[0] |= peer
     page = status_text.status(build(StatusForm, STATUS | {"owner": owner, "voters": voters}))
     assert ("APPLIED INDEX" in render_page(page, 200)) == has_indexes
-    assert ("epoch 3" in render_page(page, 200)) == (owner is None)
+    assert "epoch" not in plain(page)
     assert "APPLIED INDEX" in plain(page), "a pipe's columns are stable"
 
 

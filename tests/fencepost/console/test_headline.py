@@ -60,7 +60,7 @@ async def test_a_silent_worker_is_not_counted_as_ready() -> None:
         assert mark == "human"
         assert headline.startswith("No worker is ready")
         assert "w1: out of contact" in headline
-        assert "3 problems need attention" in headline or "2 runs need attention" in headline, (
+        assert "3 problems need attention" in headline or "2 runs have an unknown outcome" in headline, (
             "what is less bad comes after it"
         )
         assert "0 of 5 ready" in words(await site.get())
@@ -114,6 +114,7 @@ async def test_stale_data_is_never_shown_as_healthy(path: str) -> None:
         assert headline.startswith("No voter has responded since 03:12:40")
         text = words(await site.get(path))
         assert "The cluster has a quorum" not in text
+        assert "New runs start." not in text
         assert "Starts new runs yes" not in text
 
 

@@ -70,6 +70,18 @@ async def test_frequent_failures_do_not_hide_a_rare_one(monkeypatch):
     assert "12 jobs of task charge in demo failed" in section(page, "needs")
 
 
+async def test_a_row_shows_the_common_error_beside_the_latest():
+    driver = payouts.build_payouts(bad=False)
+    for n, error in enumerate(["OSError: refused", "OSError: refused", "KeyError: iban"]):
+        driver.now_ms += 1
+        run_id = submit(driver, f"mail-{n}").detail["run_id"]
+        driver.finish(run_id, driver.launch(run_id), succeeded=False, tail=error)
+    async with console(payouts.voters(bad=False, driver=driver), now_ms=lambda: driver.now_ms) as site:
+        await site.sign_in()
+        row = (await site.get()).partition('id="needs">')[2].partition("</summary>")[0]
+    assert ("OSError: refused" in row, "KeyError: iban" in row) == (True, True)
+
+
 async def test_the_headline_counts_failed_jobs_below_the_alert_threshold():
     driver = payouts.build_payouts(bad=False)
     run_id = submit(driver).detail["run_id"]

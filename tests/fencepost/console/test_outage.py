@@ -52,7 +52,7 @@ async def test_an_open_page_stays_accurate_while_voters_die(tmp_path: Path) -> N
             left = [name for name in cluster.voters if name != owner]
             await shows(window, "#cluster", "2 of 3")
             await shows(window, "#needs", f"unreachable: {owner}")
-            await shows(window, "#verdict", "The cluster has a quorum")
+            await shows(window, "#verdict", "New runs start.")
             other = await asyncio.to_thread(cluster.wait_for_owner)
             assert other in left
 

@@ -45,3 +45,12 @@ async def test_streamed_output_has_every_item_and_a_terminal_counts_like_jobs(co
     assert await streamed("decisions") == (await site.cli("decisions")).out
     on_terminal = await streamed("decisions", width=120)
     assert (on_terminal.count("5 jobs of demo/pay"), "fencepost rerun" in on_terminal) == (bool(count), False)
+
+
+async def test_a_terminal_shows_one_error_of_many_namespaces_once():
+    site = await site_with()
+    for n, error in enumerate(["OSError: refused"] * 3 + ["KeyError: iban"]):
+        run_id = site.launch((await site.post("/v1/jobs", JOB | {"namespace": f"t{n}", "id": "j"}))["run_id"])
+        site.report(run_id, succeeded=False, reason="raised", tail=error, ended_ms=site.clock.now_ms)
+    text = await asyncio.to_thread(incident.cli_output, site.voter, ["decisions"], streams=True, width=120)
+    assert [text.count(each) for each in ("OSError", "KeyError", "3 jobs of t", "t3/job:j")] == [1, 1, 1, 1]
