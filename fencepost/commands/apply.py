@@ -190,7 +190,16 @@ def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Ite
             after = _definition_lines(endpoints=(new,))
         if before != after:  # `--immediately` can change a schedule whose definition stays
             yield f"{cell(name)}:"
-        yield from (_SIGNS[line[0]](f"  {cell(line)}") for line in ndiff(before, after) if line[0] in _SIGNS)
+        yield from _changed_lines(before, after)
+
+
+def _changed_lines(before: list[str], after: list[str]) -> Iterator[Part]:
+    """Yield the removed and added lines. One that has only moved inside an argument gets a note instead."""
+    kept = {line for line in {*before} & {*after} if line.startswith("call.args.")}
+    changes = [line for line in ndiff(before, after) if line[0] in _SIGNS]
+    yield from (_SIGNS[line[0]](f"  {cell(line)}") for line in changes if line[2:] not in kept)
+    if moved := dict.fromkeys(line[2:].partition(" = ")[0] for line in changes if line[2:] in kept):
+        yield f"  the task receives the keys of an argument in another order: {cell(', '.join(moved))} moved"
 
 
 def _full_name(definition: ScheduleBody | EndpointBody) -> str:

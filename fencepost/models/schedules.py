@@ -23,8 +23,8 @@ NOT_SUCCEEDED: Final = "not_succeeded"
 DefaultWindow: TypeAlias = Literal["hour", "hour_unless_queued", "next_occurrence"]
 _LATEST_STARTS: Final[dict[DefaultWindow, str]] = {
     "hour": "up to 1 h late",
-    "hour_unless_queued": "up to 1 h late, not counting a wait behind Active runs",
-    "next_occurrence": "until the next occurrence is due",
+    "hour_unless_queued": "up to 1 h late, or later behind Active runs if the next occurrence is not yet due",
+    "next_occurrence": "until the next occurrence is due, and for at least 1 h",
 }
 MAX_RUNS: Final = "max_runs"
 REPEATS_MANUAL_RUN: Final = "repeats_manual_run"

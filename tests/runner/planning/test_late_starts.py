@@ -118,6 +118,8 @@ async def test_the_hour_of_version_12_lasts_until_an_apply_that_starts_nothing()
     site.live.version = 13
     site.jump_to("01-05 12:00")
     assert (await site.edit())["schedules"][0]["outcome"] == "changed"
+    assert decoded(await site.owner.ask("GET", "/v1/schedules"))[0]["default_window"] == "next_occurrence"
+    assert (await site.edit())["schedules"][0]["outcome"] == "unchanged"
     site.live_until("01-05 13:00")
     site.jump_to("01-06 12:00")
     assert (site.payments, site.outstanding()) == ([("01-06", "01-06 12:00")], {"01-05": "missed_window"})

@@ -15,6 +15,7 @@ from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin.line_commands import LineCommands
 from fencepost.stdin.line_splitter import Line
 from fencepost.stdin.local_transport import LocalTransport
+from tests.support.deployments import Site
 from tests.support.live_management import change, live_cluster
 from tests.support.management import BEARERS, OPERATOR, TENANT, TOKENS, decoded
 
@@ -104,3 +105,17 @@ async def test_an_invalid_name_is_refused(name):
     reply = await owner.ask("GET", "/v1/definitions", names=f"demo/tick,{name}")
     assert reply.status == 400
     assert f"names contains {name!r}" in decoded(reply)["detail"]
+
+
+def test_a_key_that_has_only_moved_is_named_once_and_not_as_removed_and_added(tmp_path):
+    def report(**opts):
+        return [
+            {"namespace": "demo", "name": "report", "every": "1h", "call": {"task": "report", "args": {"opts": opts}}}
+        ]
+
+    site = Site(tmp_path)
+    site.deploy(file=report(a=2, m=3, z=1))
+    printed = site.deploy(file=report(z=1, a=2, m=4), options="--dry-run", status=10)
+    signed = [line.strip() for line in printed.splitlines() if line.startswith(("  +", "  -"))]
+    assert signed == ["- call.args.opts.m = 3", "+ call.args.opts.m = 4"]
+    assert printed.count("call.args.opts.z") + printed.count("call.args.opts.a") == 1
