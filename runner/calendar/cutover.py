@@ -109,7 +109,7 @@ def period_start_ms(old: Side, other: Side, at_ms: int) -> int:
     """Return the time from which another calendar's occurrences share a period with an occurrence of `old`."""
     timings = [each for each in (old.recurring, other.recurring) if each is not None]
     if any(map(is_long_interval, timings)):
-        return at_ms - max(map(spacing_ms, timings))
+        return at_ms - max(map(spacing_ms, timings)) // 2  # an earlier one stands for the previous occurrence
     zone = other.pieces[-1].zone
     own_zone = next(each.zone for each in old.pieces if each.is_within_end(at_ms))
     period = period_in(max(map(unit_in, timings)), at_ms, own_zone if all(map(is_counted_by_date, timings)) else zone)

@@ -125,7 +125,8 @@ def decide(
         comparison = _compare(former, new, times)
     lost_until_ms = comparison.lost_until_ms(retiming.backup_ms, head.restored_ms)
     splice = _splice_at(comparison.boundary, former.times, now_ms)
-    return Decision(Cutover(retiming, splice, anchor_ms, comparison.expires_ms, planned_ms, lost_until_ms), comparison)
+    cutover = Cutover(retiming, splice, anchor_ms, comparison.expires_ms, planned_ms, lost_until_ms)
+    return Decision(replace(cutover, keeps_left_out=source.left_out_ms is not None), comparison)
 
 
 def listed_past_times(spec: ScheduleSpec, row: Schedule | None, head: Head) -> list[int]:
@@ -205,7 +206,8 @@ def _read_former(source: Schedule, now_ms: int, retiming: Retiming) -> _Former:
         elif backup_ms and not any(_has_passed(_side(each.pieces, backup_ms, backup_ms)) for each in affected):
             displaced = affected[0]
     # The oldest times that are known stand in for any before them.
-    oldest = replace(times[0], after_ms=min(times[0].after_ms, coverage_of(source).created_ms))
+    counted_ms = min(coverage_of(source).created_ms, (source.left_out_ms or MAX_TIMESTAMP_MS) - 1)
+    oldest = replace(times[0], after_ms=min(times[0].after_ms, counted_ms))
     if len(times) == 1 and oldest != times[0] and is_long_interval(known := _piece(base, times[0])):
         # That keeps the counts of periods, but not a gap. It can only be measured from an occurrence that is known.
         first_ms = next(Side([known], 0).times_after(0), 0)
@@ -222,6 +224,7 @@ def _decided_times_ms(row: Schedule, now_ms: int) -> Iterator[int]:
     """Yield the times up to which a schedule's occurrences are no longer open, although they may still be to come."""
     yield from (row.watermark_ms, row.move_state.calendar_from_ms, row.move_state.lost_until_ms)
     yield from row.move_state.carried  # these keep their times under any calendar
+    yield row.move_state.unmoved_until_ms  # their shifted times had passed, whatever the holidays are now
     yield from (last_ms for _, last_ms in row.early_spans_ms)
     # Releases up to 0.12.0 repaired a change of times. The calendar does not show the periods that they concern.
     yield from (each.end_ms - 1 for each in row.served_periods)

@@ -128,10 +128,14 @@ class Site(ScheduleDriver):
         last_ms = max(coverage.recorded_times(self.db, self.row(name).schedule_id, (0, now_ms), 1, newest=True))
         period = ServedPeriod(start_ms, start_ms + DAY_MS, 1, last_ms, now_ms + 1, start_ms + DAY_MS)
         served = (Served(f"demo/{name}", 0, (structs.replace(period, guards_undeclared=True, dates=(day, day)),)),)
+        self.send_as_0_12(*entries, served=served)
+
+    def send_as_0_12(self, *entries, **repairs):
+        """Change times at once, with these fields in the review instead of a cutover."""
         submit = self.live.submit
 
         def submit_old(op):
-            return submit(structs.replace(op, review=structs.replace(op.review, served=served, cutovers=UNSET)))
+            return submit(structs.replace(op, review=structs.replace(op.review, **repairs, cutovers=UNSET)))
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(self.live, "submit", submit_old)

@@ -4,8 +4,8 @@ Release 0.12.0 runs them too, so they use only what it had.
 """
 
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
-from fencepost.runner.schedule_spec import Every, Missed
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review
+from fencepost.runner.schedule_spec import Every, Missed, Omission
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from tests.support.checkpoint import owned_checkpoint, spec, webhook_checkpoint
 from tests.support.jobs import submit
@@ -71,7 +71,18 @@ def clock_is_rewound_twice():
     driver.do(RewindClock(driver.operation(), 5_000))
 
 
+def clock_is_rewound_behind_an_omission():
+    driver = webhook_checkpoint(spec())
+    omitted = Omitted("demo/tick", Omission(100_000, 0, "day", has_no_skip=True), is_kept=True)
+    edited = spec(required=True, start_ms=150_000)
+    driver.do(Apply(driver.operation(), (), (edited,), review=Review(1_000, omitted=(omitted,))))
+    driver.now_ms = 300_000
+    driver.materialise(missed=(Missed(200_000, 300_000, 2, "missed_window"),))
+    driver.do(RewindClock(driver.operation(), 5_000))
+
+
 SCENARIOS = {
+    clock_is_rewound_behind_an_omission: [()],
     clock_is_rewound_twice: [()],
     task_returns_before_its_thread_ends: [()],
     job_is_submitted_under_a_quota: [()],

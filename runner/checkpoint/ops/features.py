@@ -254,7 +254,7 @@ class Feature(Enum):
     CUTOVERS = 13
     """A change of times keeps the former ones until its cutover, and is refused if another edit has outdated that."""
     REPEATED_REWINDS = 13
-    """A clock rewind leaves the records of an earlier one's spans alone, and begins no span at them."""
+    """A clock rewind leaves the records of an earlier one's spans alone, and begins no span at them or at an omission."""
     GROUPS = 13
     """Work can name a group, a pool can have a rate and limits per group, and the permits under a rate are stored."""
     DAILY_PAGES = 13

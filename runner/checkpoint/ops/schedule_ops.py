@@ -151,6 +151,7 @@ class Cutover(Struct, frozen=True, omit_defaults=True):
         expires_ms: an occurrence passes then, so the owner finds the cutover again before it proposes the apply.
         planned_ms: the replaced schedule has decided the occurrences up to here.
         lost_until_ms: the new times may have done the work of the occurrences up to here, before a restore.
+        keeps_left_out: the rule has counted `Schedule.left_out_ms` as passed, so no new time takes its place.
     """
 
     retiming: Retiming
@@ -159,6 +160,7 @@ class Cutover(Struct, frozen=True, omit_defaults=True):
     expires_ms: int
     planned_ms: int = 0
     lost_until_ms: int = 0
+    keeps_left_out: bool = False
 
 
 class Review(Struct, frozen=True):

@@ -346,10 +346,12 @@ def was_left_out(schedule: Schedule, at_ms: int) -> bool:
     """Return whether the last retiming passed over an occurrence whose period no definition had served.
 
     For example, a daily job is moved at noon from 18:00 to 06:00. Neither time runs that day.
-    The edit sets `left_out_ms` only if that gap is certain, and the next retiming replaces or clears the value.
+    The edit sets `left_out_ms` only if that gap is certain. A later retiming keeps it only with a cutover.
     """
     if schedule.left_out_ms is None:
         return False
+    if schedule.former_times is not None:  # `retimed_ms` no longer shows where the gap ended
+        return at_ms == schedule.left_out_ms
     return schedule.left_out_ms <= at_ms <= coverage_of(schedule).retimed_ms
 
 

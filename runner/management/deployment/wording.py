@@ -23,7 +23,6 @@ _LEFT_RUNNING: Final = (
     " if you removed it, delete each, as with `fencepost delete {first}`"
 )
 _IF_RENAMED: Final = 'if you renamed {first}, add renamed_from = "{name}"'
-_IMMEDIATE_REPEAT: Final = "{schedule}: this takes effect immediately, so {period} gets a further run at {at}"
 _SEE_WHY: Final = "see `fencepost runs --schedule {schedule}`"
 
 _TEMPLATES: Final[Mapping[Code, str]] = {
@@ -121,8 +120,10 @@ _TEMPLATES: Final[Mapping[Code, str]] = {
         " to merge the two, give each an end, and a new schedule a start in the next period"
     ),
     Code.IMMEDIATE_GAP: "{schedule}: this takes effect immediately, so {period} loses its run at {at}",
-    Code.IMMEDIATE_REPEAT: _IMMEDIATE_REPEAT,
-    Code.IMMEDIATE_UNDER_ONCE: _IMMEDIATE_REPEAT + ", unless `once` skips it because its period is held",
+    Code.IMMEDIATE_REPEAT: "{schedule}: this takes effect immediately, so {period} gets a further run at {at}",
+    Code.IMMEDIATE_UNDER_ONCE: (
+        "{schedule}: {period} gets a further run at {at}, unless `once` skips it because its period is held"
+    ),
     Code.SHIFTED_TO_CATCH_UP: _SHIFTED_TO_PAST + ", so it is due immediately",
     Code.SHIFTED_AND_MISSED: (
         _SHIFTED_TO_PAST

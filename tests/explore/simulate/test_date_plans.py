@@ -38,10 +38,10 @@ def test_fixed_seeds():
     }
 
 
-def dated(unit, old, *steps, traits=()):
+def dated(unit, old, *steps, traits=(), version=None):
     """Return the plan of a required payment. Each step begins with a number of days after 21 September at 15:15 UTC."""
     shape = {key: key in {"is_required", *traits} for key in SHAPE_ODDS}
-    return date_plan([(0, "define", unit, {"day": None, "zone": "UTC"} | old, shape), *steps])
+    return date_plan([(0, "define", unit, {"day": None, "zone": "UTC"} | old, shape), *steps], version=version)
 
 
 def moved(unit, old, edit, day, *traits):

@@ -94,6 +94,13 @@ def test_a_retiming_does_not_pay_a_date_that_a_new_shift_has_left_out():
     assert not payroll(SUNDAY, None, *steps).is_paid("payroll", date(2026, 9, SUNDAY))
 
 
+def test_a_retiming_does_not_pay_that_date_after_its_holiday_is_withdrawn():
+    holiday = [september(FRIDAY)]
+    edits = {"shift": PREVIOUS, "close": holiday}, {"open": holiday}, {"hour": 23}
+    steps = ((FRIDAY - 1, 18 + number, "edit", edit) for number, edit in enumerate(edits))
+    assert not payroll(SUNDAY, None, *steps).is_paid("payroll", date(2026, 9, SUNDAY))
+
+
 def test_an_early_payment_that_a_restore_loses_with_its_holiday_is_not_repeated():
     lost = (FRIDAY, 12, "lose_history", 12, {"close": [september(MONDAY)]})
     reopened = (SUNDAY, 12, "edit", {"open": [september(MONDAY)]})

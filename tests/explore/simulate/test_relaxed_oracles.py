@@ -255,8 +255,8 @@ CASES = {
     ),
     "days that a wrong clock has missed behind an omission": (
         dated("day", {"hour": 17}, (1, "edit", {"start_in_days": 1}), (1.05, "leap_and_rewind", 4)),
-        leave_no_skip_outstanding,
-        "neither paid nor outstanding",
+        begin_a_span_at_an_earlier_one,
+        "has made work outstanding",
     ),
     "run after the rerun of a day that a wrong clock has omitted": (
         dated(
@@ -270,6 +270,21 @@ CASES = {
         ),
         lambda patch: print_later_runs(patch, days=7),
         "did not print",
+    ),
+    "days that a wrong clock has missed behind an omission, at version 12": (
+        dated("day", {"hour": 17}, (1, "edit", {"start_in_days": 1}), (1.05, "leap_and_rewind", 4), version=12),
+        leave_no_skip_outstanding,
+        "neither paid nor outstanding",
+    ),
+    "payday after those that a new shift came too late for": (
+        payroll_plan(SUNDAY, None, (FRIDAY, 18, "edit", {"shift": PREVIOUS}), (40, 9, "edit", {"hour": 23})),
+        always_wait,
+        "a former payday stays",
+    ),
+    "day that a start removes after a pause": (
+        daily((10, "pause", "payment"), (11, "edit", {"start_in_hours": 72}), (40, "resume", False)),
+        record_no_omission,
+        "is not paid",
     ),
     "week that 0.12.0 left out, and `--immediately` fills": (
         date_plan(

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.models.once import PERIOD_OMITTED
 from fencepost.models.shift import NO_BUSINESS_DAY
 from fencepost.runner.checkpoint.apply.dependants.inherited_skips import all_copies, follow_skips
 from fencepost.runner.checkpoint.apply.once.retention import rewind_possible
@@ -31,6 +32,7 @@ from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, UNKNOWN_TIMES, is_reproducible
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.jobs import job_deadlines
 from fencepost.runner.checkpoint.tables.recovery import time_jumps
 from fencepost.runner.checkpoint.tables.schedules import coverage
@@ -131,7 +133,7 @@ _MOVE_BACK: Final = (
     ),
     # A change of times that was made under the wrong clock takes effect at once. An earlier one keeps its cutover.
     (
-        f"UPDATE schedules SET former_times = NULL, {_capped('retimed_ms')}, revision = :revision"
+        f"UPDATE schedules SET former_times = NULL, left_out_ms = NULL, {_capped('retimed_ms')}, revision = :revision"
         " WHERE json_extract(former_times, '$.edited_ms') > :to"
     ),
     f"UPDATE schedules SET retimed_ms = {_FORMER_UNTIL_MS} WHERE {_FORMER_UNTIL_MS} > retimed_ms",
@@ -234,7 +236,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     """Move a schedule's watermark back, delete the skips that only the wrong time caused, and add its early span."""
     schedule = commit.cache.schedule(schedule_id)
     assert schedule is not None, "it was listed a moment ago"
-    skips, first_run_ms = _early_records(commit, schedule, to_ms)
+    skips, first_run_ms, omitted_ms = _early_records(commit, schedule, to_ms)
     early_ms = _first_early_ms(commit, schedule, skips, first_run_ms, to_ms)
     rewind_possible(commit, schedule, moved_rewind.decided_until_ms(commit, schedule, to_ms), early_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
@@ -257,6 +259,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
         # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
         obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
     spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
+    spans += ((at_ms, at_ms) for at_ms in omitted_ms)  # they have runs, even if an edit brings their times back
     early_until_ms = max(commit.now_ms, schedule.watermark_ms) if lead_ms else commit.now_ms
     if moved_rewind.waits(commit, schedule):
         # The later occurrences are still waiting, even by the wrong clock.
@@ -271,8 +274,8 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int, cause: Cause)
     commit.mark_changed(f"schedule:{schedule_id}")
 
 
-def _early_records(commit: Commit, schedule: Schedule, to_ms: int) -> tuple[list[SkipRange], int | None]:
-    """Return the skips that the wrong clock may have caused, and the time of the first such run."""
+def _early_records(commit: Commit, schedule: Schedule, to_ms: int) -> tuple[list[SkipRange], int | None, list[int]]:
+    """Return the skips that the wrong clock may have caused, the time of its first run, and its omissions before that."""
     if moved_rewind.has_moved_times(commit, schedule):
         skips, after_ms = moved_rewind.early_skips(commit, schedule, to_ms), to_ms - MAX_MOVE_MS
         first_run_after = partial(moved_rewind.first_early_run_ms, commit, schedule, to_ms)
@@ -284,11 +287,23 @@ def _early_records(commit: Commit, schedule: Schedule, to_ms: int) -> tuple[list
         first_run_after = partial(_first_run_ms, commit, schedule)
     run_ms = first_run_after(after_ms)
     if not commit.has(Feature.REPEATED_REWINDS):
-        return skips, run_ms
-    # An earlier rewind has dealt with the records in its spans. A new span from there would hide the skips after them.
-    while run_ms is not None and (until_ms := schedule.early_until_ms(run_ms)) is not None:
-        run_ms = first_run_after(until_ms)
-    return [skip for skip in skips if schedule.early_until_ms(skip.first_ms) is None], run_ms
+        return skips, run_ms, []
+    # A span that began in an earlier rewind's span, or at an omission, would hide the skips that follow.
+    omitted_ms = []
+    while run_ms is not None:
+        if (until_ms := schedule.early_until_ms(run_ms)) is None:
+            if not _is_omitted(commit, schedule, run_ms):
+                break
+            omitted_ms.append(run_ms)
+        run_ms = first_run_after(until_ms or run_ms)
+    root = coverage.root_of(commit.tables, schedule)
+    skips = [skip for skip in skips if schedule.early_until_ms(skip.first_ms) is None]
+    return [skip for skip in skips if not _is_omitted(commit, root, skip.first_ms)], run_ms, omitted_ms
+
+
+def _is_omitted(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    record = queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms)
+    return record is not None and record.reason == PERIOD_OMITTED
 
 
 def _first_run_ms(commit: Commit, schedule: Schedule, after_ms: int) -> int | None:

@@ -434,7 +434,7 @@ def _build_edit(
         return edit
     former_targets = former_targets_after(op, spec, stored, is_inferred=spec.full_name in found.inferred)
     left_out_ms = found.left_out_ms.get(spec.qualified_name)
-    if stored is not None and has_same_times(spec, stored) and cutover is None:
+    if stored is not None and (has_same_times(spec, stored) if cutover is None else cutover.keeps_left_out):
         left_out_ms = stored.left_out_ms
     edit = msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms, cutover=cutover)
     edit = msgspec.structs.replace(edit, required_times=found.retimed_times(spec))

@@ -19,7 +19,7 @@ from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
-from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times, is_pruned, known_since_ms
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries
@@ -61,7 +61,7 @@ class Change(NamedTuple):
         source: the stored schedule that had the work.
         old_root: the one that gave `source` its times.
         new_root: the definition that has the new times, and its row.
-        is_backfilled: `source` has a record from before its creation.
+        is_backfilled: `source` has a run from before its creation.
     """
 
     spec: ScheduleSpec
@@ -129,10 +129,13 @@ def read_changes(context: Context, spec: ScheduleSpec) -> Iterator[Change]:
         return
     since_ms, backup_ms = _moved_since_ms(context, source), _backup_ms(context)
     retiming = Retiming(source.spec.full_name, is_replacement, is_immediate, since_ms, backup_ms)
-    early_ms = coverage.recorded_times(
-        context.db, source.schedule_id, (0, coverage_of(source).created_ms), 1, newest=True
-    )
-    yield Change(spec, source, old_root, new_root, retiming, is_backfilled=bool(early_ms))
+    early = _last_record(context, source, (0, coverage_of(source).created_ms))
+    yield Change(spec, source, old_root, new_root, retiming, is_backfilled=isinstance(early, Run))
+
+
+def _last_record(context: Context, row: Schedule, span_ms: tuple[int, int]) -> Run | SkipRange | None:
+    at_ms = max(coverage.recorded_times(context.db, row.schedule_id, span_ms, 1, newest=True), default=span_ms[1])
+    return queries.run_or_skip_at(context.db, row.schedule_id, at_ms)
 
 
 def _starts_afresh(source: Schedule, old_root: Schedule, new_root: ScheduleSpec, now_ms: int) -> bool:
@@ -403,9 +406,7 @@ def _coming_times_ms(row: Schedule, present_ms: int) -> Iterator[int]:
 def check_doubt(context: Context, doubt: Doubt) -> Iterator[Finding]:
     """Report a dropped run unless its period has had another, and an added one if it has."""
     change, finding, span_ms = doubt
-    spec, schedule_id = change.spec, change.source.schedule_id
-    at_ms = max(coverage.recorded_times(context.db, schedule_id, span_ms, 1, newest=True), default=span_ms[1])
-    record = queries.run_or_skip_at(context.db, schedule_id, at_ms)
+    spec, record = change.spec, _last_record(context, change.source, span_ms)
     is_dropped = finding.code in {Code.DROPPED_RUN, Code.IDLE_PERIOD}
     if is_dropped == (record is not None and record.reason != "excluded"):
         return

@@ -384,8 +384,9 @@ class Bank:
         for account, since in self._known_until.items():
             terms = self._last_terms[account]
             self._dues += _dues_of(account, terms.timetable, terms.unit, terms.timetable.between(since, self._now()))
-            # The skips of a `start` may use up the limit, and a deletion excuses its times too.
-            if terms.timetable.start is not None and (terms.max_runs is not None or account in self._deleted_at):
+            # The skips of a `start` may use up the limit, and a deletion or a pause excuses its times too.
+            is_stopped = account in self._deleted_at or account in self._paused
+            if terms.timetable.start is not None and (terms.max_runs is not None or is_stopped):
                 omitted = replace(terms.timetable, start=None).between(since, min(terms.timetable.start, self._now()))
                 self._missed += _dues_of(account, terms.timetable, terms.unit, omitted)
             self._known_until[account] = self._now()

@@ -111,7 +111,7 @@ class Oracle:
         self._decided_until = max(self._decided_until, until)
 
     def rewound(self, first, last):
-        """Record the span in which a rewind said that nothing runs. It may page only if it begins with an omission."""
+        """Record an early span of cluster version 12, which must match 0.12.0. It pages if an omission begins it."""
         if self.periods_of(first, first) & self._disturbed:
             self.disturbed(first, last)
 

@@ -279,7 +279,8 @@ class DateScenario(Deployment):
         while not (reply := await self._require("clock/rewind", {}))["finished"]:
             await self._wait(1)
         for first, last in (map(datetime.fromisoformat, each) for each in _EARLY_SPAN.findall(str(reply))):
-            self.oracle.rewound(first, last)
+            if self.cluster.version < self.cluster.latest_version:
+                self.oracle.rewound(first, last)
             self._idle_until.append(last)
         await self._wait(30)  # for a new owner
         self.oracle.counts["rewinds"] += 1

@@ -209,9 +209,8 @@ class Bank:
         passed = [
             each.day for each in (*own, *planned, *forecast.coming.values()) if min(each.nominal, each.due) <= now
         ]
-        current = period_of(
-            terms.per, max([*passed, *self._debts, *self._excused, *self._reopened, self._doubted_until()])
-        )
+        decided = [*self._debts, *self._excused, *self._reopened, forecast.unshifted_until, self._doubted_until()]
+        current = period_of(terms.per, max([*passed, *decided]))
         early = [each for each in forecast.times if each > now and each.date() in self._debts]
         forecast.retime(terms, now, list(map(self._with_zone, listed)))
         for former in (each for each in forecast.times if each > now and not terms.has_time(each)):

@@ -5,8 +5,12 @@ from contextlib import nullcontext
 
 import pytest
 
+from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.ops.management_ops import Operation, RewindClock
+from fencepost.runner.checkpoint.ops.schedule_ops import Finding, Omitted
+from fencepost.runner.schedule_spec import Omission
 from tests.support.deployments import Site, hourly
+from tests.support.item_commands import unmarked_command_of
 from tests.support.management import NOW_MS
 from tests.support.occurrences import HOUR_MS, at
 
@@ -347,3 +351,40 @@ def test_a_repeat_that_release_0_12_has_marked_is_still_skipped_after_a_further_
     printed = site.deploy(file=[daily(9)])
     assert [hour for hour in (7, 9, 33, 57) if f"at {at(hour)}" in printed] == [33, 57]
     assert finish(site) == ([6, 33, 57], [])
+
+
+@pytest.mark.parametrize(("settings", "now"), [({}, 8), (ONCE, 8), (ONCE, 9.5)])
+def test_a_first_day_that_release_0_12_left_out_runs_only_by_its_backfill(tmp_path, settings, now):
+    site, (skipped_ms, former_ms) = Site(tmp_path), (NOW_MS + hour * HOUR_MS for hour in (6, 9))
+    site.advance(7)
+    site.deploy(file=[daily(9, **settings)])
+    site.advance(7.5)
+    gap = Finding(Caution("skipped_period", "demo/tick"), 0, former_ms, skipped_ms, (skipped_ms,))
+    omitted = [Omitted("demo/tick", Omission(former_ms, 0, "day"), is_kept=True)] if settings else []
+    site.send_as_0_12(daily(6, **settings), findings=(gap,), omitted=tuple(omitted))
+    site.advance(now)
+    for hour in (10, 11):
+        reply = site.send(daily(hour, **settings))
+        assert ("warnings" in reply, at(24 + hour) in reply["definition_notes"][0]) == (False, True)
+    site.advance(11, 12, work=True)
+    (row,) = json.loads(site.cli("runs --outstanding --json"))
+    assert (row["scheduled_for"], row["reason"], site.commands) == (at(6), "retimed", [])
+    site.cli(unmarked_command_of(row["outstanding"]).removeprefix("fencepost "))
+    assert finish(site) == ([6, 35, 59], [])
+
+
+@pytest.mark.parametrize("settings", [{}, ONCE])
+def test_days_that_a_wrong_clock_missed_behind_an_omission_run_after_the_rewind(tmp_path, settings):
+    site = Site(tmp_path)
+    file = [daily(6, **settings), hourly("mail", after="tick")]
+    site.deploy(file=file)
+    site.advance(6, 7, work=True)
+    site.deploy(file=[daily(6, start=at(40), **settings), file[1]])
+    site.advance(90)
+    to_ms = NOW_MS + 8 * HOUR_MS
+    assert site.live.commit(RewindClock(Operation(site.key(), "olga", "digest"), to_ms=to_ms)).detail["finished"]
+    site.clock.now_ms = to_ms
+    site.deploy(file=file)
+    site.advance(30, 31, 54, 55, 78, 79, work=True)
+    assert site.launched == {"tick": [6, 54, 78], "mail": [6, 54, 78]}
+    assert {row["scheduled_for"] for row in json.loads(site.cli("runs --outstanding --json"))} == {at(30)}
