@@ -185,7 +185,8 @@ class Node:
             )
         now, leader = self._replica.leadership, self._replica.leader
         if now != self._seen_leadership:
-            _log.info("role", role=now.role, term=now.term, leader=leader)
+            why = {"why": now.step_down_reason} if self._seen_leadership.role == "leader" else {}
+            _log.info("role", role=now.role, term=now.term, leader=leader, **why)
         if (now, leader) != (self._seen_leadership, self._seen_leader):
             for callback in self._leader_callbacks:
                 callback()

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 MAX_BUSY_S: Final = 5.0
@@ -189,6 +189,7 @@ class Leadership:
 
     term: int
     role: str  # "leader", "follower" or "candidate"
+    step_down_reason: str = field(default="", compare=False)  # for the log: why this voter last stopped leading
 
 
 @dataclass(frozen=True, slots=True)

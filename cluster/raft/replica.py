@@ -533,7 +533,7 @@ class Replica:
     @property
     def leadership(self) -> Leadership:
         """This voter's Raft term and role, which may be stale."""
-        return Leadership(self._voter.term, self._voter.role)
+        return Leadership(self._voter.term, self._voter.role, self._voter.step_down_reason)
 
     @property
     def leader(self) -> str | None:

@@ -113,6 +113,7 @@ class Voter(RaftCore):
         self.leader_transfer = LeaderTransfer(len(members), timing)
         self.followers = Followers(list(self._nodes), voting_rights)
         self.busy_window = BusyWindow()
+        self.step_down_reason = ""
         self.read_rounds = ReadRounds(proposals)
         self._notifier = CommitNotifier(timing.commit_delay_s)
         # Followers that applied their backlogs at the same moment would all be slow to acknowledge.
@@ -371,6 +372,8 @@ class Voter(RaftCore):
 
     def _leadership_ended(self) -> None:
         """Postpone the next election, undo speculative changes, fail reads, and mark appended proposals as unknown."""
+        has_higher_term = self.term > self._log.last_term  # a leader's log ends with an entry of its own term
+        self.step_down_reason = "another voter has a higher term" if has_higher_term else "no majority responded"
         # The deadline dates from before this leadership, and would start a pre-vote at once.
         self._postpone_election()
         # The next leader may commit the pending entries or overwrite them. Their effects must not stay in the tables,
@@ -442,6 +445,7 @@ class Voter(RaftCore):
         if self.role != "follower":
             self._become_follower()
             self.leader_node = None
+            self.step_down_reason = "this voter resigned"
             self.election_deadline_s += self._timing.raft_max_s  # later than any other voter's
 
     def record_leader_contact(self, name: str, busy_s: float = 0.0) -> None:

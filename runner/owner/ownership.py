@@ -41,6 +41,7 @@ class Ownership:
         self._name = name
         self._timing = timing
         self._term: int | None = None  # the term in which this voter leads
+        self._why_ended = ""  # the cause of the latest `end_epoch`, for the log
         self._elected = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -69,6 +70,7 @@ class Ownership:
         self._elected.clear()
         if was_eligible:
             await self._drain()
+        self._why_ended = why
         self._loop.end_epoch()
         await self._idle.wait()
         if self._term is not None:
@@ -101,7 +103,7 @@ class Ownership:
             term = leadership.term if leadership.role == "leader" else None
             if term == self._term:
                 continue
-            self._term = term
+            self._term, self._why_ended = term, leadership.step_down_reason
             self._loop.end_epoch()
             if term is None or not self._eligible:
                 self._elected.clear()
@@ -191,7 +193,7 @@ class Ownership:
             await self._loop.run_epoch(owned)
         except (NotApplied, OutcomeUnknown, Overtaken) as ended:
             error = ended
-        why = str(error) if error else "leadership moved"
+        why = str(error) if error else self._why_ended or "leadership moved"
         _log.info("no longer owner", epoch=owned.epoch, why=why)
         if error is not None:
             await asyncio.sleep(RETRY_S)

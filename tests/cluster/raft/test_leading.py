@@ -7,6 +7,7 @@ import pytest
 from fencepost.cluster.entry import NO_OP
 from fencepost.cluster.errors import Applied, FailStop, NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.messages import (
+    Alive,
     Append,
     Conflict,
     Matched,
@@ -166,6 +167,20 @@ def test_a_leader_without_majority_contact_steps_down(harness: ReplicaHarness) -
     harness.wait(1.3)
     assert harness.replica.leadership.role != "leader"
     assert [type(outcome) for outcome in outcomes] == [OutcomeUnknown]
+
+
+@pytest.mark.parametrize(
+    ("depose", "cause"),
+    [
+        (lambda harness, _: harness.wait(1.3), "majority"),
+        (lambda harness, term: harness.receive("node2", term + 1, Alive()), "term"),
+        (lambda harness, _: harness.replica.resign(), "resigned"),
+    ],
+)
+def test_a_leader_records_why_it_stepped_down(harness: ReplicaHarness, depose, cause) -> None:
+    depose(harness, become_leader(harness))
+    harness.replica.tick()
+    assert cause in harness.replica.leadership.step_down_reason
 
 
 def test_a_resigned_leader_lets_another_voter_win(harness: ReplicaHarness) -> None:
