@@ -29,7 +29,7 @@ def register(commands: Commands) -> None:
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
-    result, decisions = shell.client.full_status(), list[DecisionForm]()
+    result, decisions, may_have_more = shell.client.full_status(), list[DecisionForm](), True
     if (status := result.value_or_none) is not None:
         conditions = find_conditions(status)  # a follower lacks the owner's fields
         result = replace(result, json=result.json | {"conditions": to_builtins([each.form() for each in conditions])})
@@ -43,7 +43,9 @@ def _show_status(arguments: Namespace, shell: Shell) -> Exit:
                 result = replace(result, json=result.json | {"unfinished": shell.client.read(api.unfinished()).json})
         if status.workers is not None and not arguments.json:
             with suppress(Failure):
-                decisions += (first := shell.client.read(api.decisions(limit=MAX_DECISIONS))).value
+                decisions += (first := shell.client.read_to_limit(api.decisions(limit=MAX_DECISIONS), "after")).value
                 if first.next_page is not None:  # skips come last, and no condition reports some of them
-                    decisions += shell.client.read(api.decisions(state="Skipped", brief=True, limit=MAX_LISTED)).value
-    return shell.show(arguments, result, partial(status_text.status, decisions=decisions))
+                    skips = api.decisions(state="Skipped", brief=True, limit=MAX_LISTED)
+                    decisions += shell.client.read_to_limit(skips, "after").value
+                may_have_more = first.next_page is not None
+    return shell.show(arguments, result, partial(status_text.status, decisions=decisions, may_have_more=may_have_more))

@@ -1,6 +1,7 @@
 """Output of `fencepost status`: the quorum first, then problems, then details."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import UNSET
@@ -24,14 +25,16 @@ MAX_PER_TYPE: Final = 3
 """Further problems of a type share a line, and further errors of a problem are left out."""
 _WITHOUT_CONDITION: Final = frozenset({"blocked", "upstream_done", "awaited"})
 """The causes of a decision that no condition reports, because only a search of the history finds them."""
+_UNCHECKED: Final = "The work that awaits a decision could not be read; run `fencepost decisions`."
 _SUFFRAGE: Final = {"voter": "yes", "catching_up": "catching up", "not_accepted": "not accepted", "retired": "replaced"}
 
 
-def status(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> Page:
+def status(view: StatusForm, decisions: Sequence[DecisionForm] = (), *, may_have_more: bool = False) -> Page:
     """Format a status response: owner, conditions, voters, workers, run counts and last backup.
 
     Args:
         decisions: the first work that awaits a decision.
+        may_have_more: that list was not read to its end.
     """
     cap = max(view.runs.values()) if "runs" in view.truncated else None
     runs = ", ".join(
@@ -40,7 +43,7 @@ def status(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> Page:
     generation = f", generation {view.generation}" if view.generation > 1 else ""  # only a restore raises it
     versions = f"Cluster version {view.cluster_version}{generation}, tzdata {view.tzdata}."
     footer = ["", *_workers_section(view), "", f"Recorded runs: {runs or 'none'}.", _describe_backup(view), versions]
-    summary, *problems = headline(view, decisions)
+    summary, *problems = headline(view, decisions, may_have_more=may_have_more)
     voters: list[Part] = ["", _voters_table(view)]
     in_full = [*voters, *footer]
     are_voters_well = view.owner is not None and health.quorum(view).available == len(view.voters)
@@ -79,7 +82,7 @@ def _is_problem(condition: Condition) -> bool:
     return condition.severity != "info" or condition.name == failing.NAME
 
 
-def headline(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> list[Part]:
+def headline(view: StatusForm, decisions: Sequence[DecisionForm] = (), *, may_have_more: bool = False) -> list[Part]:
     """Format one line on the owner and the quorum, and then the conditions."""
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
@@ -87,15 +90,16 @@ def headline(view: StatusForm, decisions: Sequence[DecisionForm] = ()) -> list[P
     incidents = group_incidents([each for each in find_conditions(view) if each.name != "no_owner"], MAX_PER_TYPE)
     # After a crash, a terminal leaves out the notes, which call for no action.
     urgent = [each for each in incidents if each.at or not each.is_information] if view.unresolved else incidents
-    listed = ByDestination(
-        terminal=list(_describe_incidents(urgent, decisions)), pipe=list(_describe_incidents(incidents, decisions))
-    )
+    describe = partial(_describe_incidents, decisions=decisions, may_have_more=may_have_more)
+    listed = ByDestination(terminal=list(describe(urgent)), pipe=list(describe(incidents)))
     if health.is_seeking_owner(view):
         return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), listed]
     if view.owner is None:
         return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), listed]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
+    if not decisions and may_have_more:
+        return [summary, listed, Warn(_UNCHECKED)]
     if not decisions and not _has_problem(view):
         return [summary, Good("No action needed."), listed]
     return [summary, listed]
@@ -164,11 +168,13 @@ def _worker_scopes(view: StatusForm) -> Iterator[str]:
         yield from (f"Scope of {', '.join(credentials)}: {scope}." for scope, credentials in holders.items())
 
 
-def _describe_incidents(incidents: Sequence[Incident], decisions: Sequence[DecisionForm]) -> Iterator[Part]:
+def _describe_incidents(
+    incidents: Sequence[Incident], decisions: Sequence[DecisionForm], *, may_have_more: bool
+) -> Iterator[Part]:
     """Yield each incident with its next step. Those that await a decision share one, after the last of them."""
     undecided = [each for each in incidents if each.awaits_decision]
     if decisions and not undecided:
-        yield from (_describe_further_work(decisions), Bad(RUN_RECOVER))
+        yield from (_describe_further_work(decisions, may_have_more=may_have_more), Bad(RUN_RECOVER))
     for incident in incidents:
         contents, style = incident.contents, Warn if incident.is_information else Bad
         text = contents.summary if incident.awaits_decision else f"{contents.summary} {contents.next_step}".rstrip()
@@ -182,13 +188,14 @@ def _describe_incidents(incidents: Sequence[Incident], decisions: Sequence[Decis
             yield from _describe_errors(symptom, {})
         if undecided and incident is undecided[-1]:
             if further := [each for each in decisions if each.cause in _WITHOUT_CONDITION]:
-                yield _describe_further_work(further)
+                yield _describe_further_work(further, may_have_more=may_have_more)
             yield Bad(RUN_RECOVER)
 
 
-def _describe_further_work(decisions: Sequence[DecisionForm]) -> Part:
+def _describe_further_work(decisions: Sequence[DecisionForm], *, may_have_more: bool) -> Part:
     kind = "Skipped" if all(each.state == "Skipped" for each in decisions) else "Other"
-    return Warn(f"- {kind} work awaits a decision: {abbreviate(list(dict.fromkeys(each.name for each in decisions)))}.")
+    names = abbreviate(list(dict.fromkeys(each.name for each in decisions)))
+    return Warn(f"- {kind} work awaits a decision{', including' if may_have_more else ':'} {names}.")
 
 
 def _describe_errors(contents: PageContents, by_error: Mapping[str, Sequence[DecisionForm]]) -> list[str]:

@@ -1,5 +1,7 @@
 """GET /v1/decisions lists what awaits a decision, and nothing else."""
 
+from unittest.mock import Mock
+
 import msgspec
 import pytest
 
@@ -8,6 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.models.outstanding.decisions import DecisionForm
 from fencepost.runner.checkpoint.tables.outstanding import job_shapes, unsuccessful
 from fencepost.runner.management.api.outstanding import decision_routes
+from fencepost.runner.management.api.parameters import bad_request
 from tests.support.management import OPERATOR, TENANT
 from tests.support.required import DAY_MS, chain, schedule, site_with
 from tests.support.undecided import (
@@ -265,6 +268,26 @@ async def test_what_a_lost_run_kept_out_of_the_queue_is_listed_after_its_rerun_h
     items = await listed(site)
     assert {each.cause for each in items} == {"blocked"}
     assert sum(each.count for each in items) == len({2, 3, 4} - ran) == 2
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_status_gives_no_all_clear_before_the_end_of_the_list(monkeypatch, is_readable):
+    site = await site_with(optional("sync", overlap="queue_one"))
+    for minute in (1, 2):
+        site.fail(site.due(minute, "sync"))
+    lost = lose(site, site.due(3, "sync"))
+    for minute in (4, 5):
+        site.due(minute, "sync")
+    await site.post("/v1/rerun", {"run_id": attest(site, lost)})
+    site.work()
+    monkeypatch.setattr(decision_routes, "MAX_SLICES", 1)
+    monkeypatch.setattr(unsuccessful, "SLICE_ROWS", 1)
+    assert await site.get("/v1/decisions") == await site.get("/v1/decisions", state="Skipped") == []
+    if not is_readable:
+        monkeypatch.setattr(unsuccessful, "next_candidates", Mock(side_effect=bad_request("No.")))
+    out = (await site.cli("status")).out
+    assert ("demo/sync" in out, "fencepost decisions" in out) == (is_readable, not is_readable), out
+    assert "No action needed" not in out
 
 
 async def test_a_failure_is_listed_although_a_later_failure_was_rerun_with_success():
