@@ -4,10 +4,13 @@
 
 import sqlite3
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from fencepost.models.outstanding.resolutions import DONE
 from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables.schema import RUNS_AFTER
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
@@ -19,20 +22,20 @@ _NOT_ENDED_BEFORE: Final = "IFNULL(ended_ms, :since) >= :since"
 _SUCCEEDED_MS: Final = """
     SELECT MAX(attempts.ended_ms, admitted_ms) FROM attempts
     WHERE attempts.run_id = runs.run_id AND attempts.state = 'Succeeded' ORDER BY n DESC LIMIT 1"""
-_SUMMARY: Final = f"""
-    SELECT run_id, state, ended_ms, json_extract(resolution, '$.outcome') IS '{DONE}', MIN(ended_ms, ({_SUCCEEDED_MS}))
-    FROM runs"""
+_IS_DONE: Final = f"json_extract(resolution, '$.outcome') IS '{DONE}'"
+_COLUMNS: Final = (
+    f"run_id, state, ended_ms, {_IS_DONE}, IIF(state = 'Succeeded', MIN(ended_ms, ({_SUCCEEDED_MS})), NULL)"
+)
+_SUMMARY: Final = f"SELECT {_COLUMNS} FROM runs"
 # A trigger's ID is its idempotency key, which sorts by time.
-_MANUAL: Final = f"""
-    SELECT * FROM (
-        {_SUMMARY} INDEXED BY runs_triggered WHERE schedule_id = :id AND trigger_id IS NOT NULL
-        ORDER BY trigger_id DESC LIMIT {MAX_SUMMARIES}
-    ) WHERE {_NOT_ENDED_BEFORE}"""
+_LATEST_MANUAL: Final = f"""(
+    SELECT run_id, state, created_ms, ended_ms, resolution FROM runs INDEXED BY runs_triggered
+    WHERE schedule_id = :id AND trigger_id IS NOT NULL ORDER BY trigger_id DESC LIMIT {MAX_SUMMARIES}) AS runs"""
+_MANUAL: Final = f"SELECT {_COLUMNS} FROM {_LATEST_MANUAL} WHERE {_NOT_ENDED_BEFORE}"
+_UNSUCCESSFUL: Final = ", ".join(f"'{state.value}'" for state in TERMINAL if state is not RunState.SUCCEEDED)
+_DONE_OR_UNFINISHED: Final = f"{_MANUAL} AND (state NOT IN ({_UNSUCCESSFUL}) OR {_IS_DONE})"
 _FIRST_OPEN_FAILURE: Final = f"""
-    SELECT MIN(created_ms) FROM (
-        SELECT created_ms, state, resolution FROM runs INDEXED BY runs_triggered
-        WHERE schedule_id = :id AND trigger_id IS NOT NULL ORDER BY trigger_id DESC LIMIT {MAX_SUMMARIES}
-    ) WHERE state IN ('Failed', 'Quiesced', 'Unknown') AND created_ms < :at
+    SELECT MIN(created_ms) FROM {_LATEST_MANUAL} WHERE state IN ('Failed', 'Quiesced', 'Unknown') AND created_ms < :at
         AND IFNULL(json_extract(resolution, '$.at_ms'), :at) >= :at"""
 _SCHEDULED: Final = "SELECT run_id, created_ms, ended_ms FROM runs WHERE schedule_id = :id AND scheduled_for_ms"
 _AROUND: Final = f"""
@@ -61,11 +64,12 @@ _DEPENDANTS: Final = (
 )
 
 
-class RunSummary(NamedTuple):
+class RunSummary(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A run's result.
 
     Attributes:
-        succeeded_ms: when its work ended by the worker's clock, but not before its permit or after `ended_ms`.
+        succeeded_ms: if it is Succeeded, when its work ended by the worker's clock, but not before its permit or after
+            `ended_ms`.
     """
 
     run_id: str
@@ -89,6 +93,11 @@ def manual(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[RunS
     return _summaries(db, _MANUAL, {"id": schedule_id, "since": since_ms})
 
 
+def manual_done_or_unfinished(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[RunSummary]:
+    """Return those of `manual` that are a success or unfinished, without the cost of summarizing the failures."""
+    return _summaries(db, _DONE_OR_UNFINISHED, {"id": schedule_id, "since": since_ms})
+
+
 def first_open_failure_ms(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> int | None:
     """Return when the oldest unsuccessful manual run that was still unresolved at a time was triggered."""
     found: int | None = db.execute(_FIRST_OPEN_FAILURE, {"id": schedule_id, "at": at_ms}).fetchone()[0]
@@ -109,10 +118,7 @@ def scheduled_from(
 
 
 def _summaries(db: sqlite3.Connection, query: str, values: Mapping[str, object]) -> list[RunSummary]:
-    return [
-        RunSummary(run_id, RunState(state), ended_ms, bool(is_done), succeeded_ms)
-        for run_id, state, ended_ms, is_done, succeeded_ms in db.execute(query, values)
-    ]
+    return msgspec.convert(db.execute(query, values).fetchall(), list[RunSummary], strict=False)
 
 
 def created_revisions(db: sqlite3.Connection, schedule_id: str, due_ms: tuple[int, int]) -> list[int | None]:

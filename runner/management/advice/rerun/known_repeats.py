@@ -226,7 +226,9 @@ def _earliest_period_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) 
 
 def _manual_periods(db: sqlite3.Connection, schedule: Schedule, since_ms: int) -> Iterator[ManualPeriod]:
     """Yield the periods of the manual runs that are unfinished, or have succeeded since a time."""
-    for summary in () if schedule.spec.once else nearby_runs.manual(db, schedule.schedule_id, since_ms):
-        manual = queries.run(db, summary.run_id) if summary.is_success or summary.state not in TERMINAL else None
+    for summary in (
+        () if schedule.spec.once else nearby_runs.manual_done_or_unfinished(db, schedule.schedule_id, since_ms)
+    ):
+        manual = queries.run(db, summary.run_id)
         if manual is not None and (period := ManualPeriod(db, schedule, manual)).has_calendar:
             yield period

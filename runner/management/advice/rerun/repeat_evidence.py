@@ -108,7 +108,9 @@ def _with_params_compared(db: sqlite3.Connection, run: Run, others: Sequence[Oth
     """Only the first are read. The rest count as having the same parameters, which is the more cautious."""
     nearby = _runs(db, (each.run.run_id for each in others[:MAX_NEARBY] if each.run))
     differing = {each.run_id for each in nearby if have_other_params(db, run, each)}
-    return [each._replace(has_other_params=each.run is not None and each.run.run_id in differing) for each in others]
+    return [
+        replace(each, has_other_params=True) if each.run and each.run.run_id in differing else each for each in others
+    ]
 
 
 def assess_occurrences(
@@ -291,10 +293,11 @@ def _was_due_at_restore(db: sqlite3.Connection, head: Head, schedule: Schedule, 
 def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Schedule, run: Run) -> Evidence:
     """A manual run has no period of its own. It may stand for the latest occurrence, or for a later one."""
     since_ms = nearby_runs.first_candidate_ms(db, run.schedule_id, run.created_ms)
+    manual = nearby_runs.manual(db, run.schedule_id, since_ms)
     scheduled = nearby_runs.scheduled_from(db, run.schedule_id, since_ms)
     instant_ms = (run.created_ms, run.created_ms)
     other_runs = [
-        *_find_manual_runs(db, run.schedule_id, since_ms, besides=run.run_id),
+        *(each for each in _other_runs_among(db, "manual", manual) if not each.run or each.run.run_id != run.run_id),
         *_find_earlier_successes(db, run, since_ms),
         *_other_runs_among(db, "scheduled", scheduled),
         *_find_overlaps(db, run.schedule_id, instant_ms, [instant_ms]),
@@ -304,7 +307,9 @@ def _evidence_for_manual_run(db: sqlite3.Connection, head: Head, schedule: Sched
     has_lost_runs = _if_since(schedule.pruned_before_ms, run.created_ms) is not None
     # Another run that has done nothing yet can have advice of its own, and a person may follow both.
     # Of two manual runs, the earlier one finds the later, and one caution is enough.
-    has_later_run = any(each.run_id != run.run_id for each in nearby_runs.manual(db, run.schedule_id, run.created_ms))
+    has_later_run = any(
+        each.run_id != run.run_id and (each.ended_ms is None or each.ended_ms >= run.created_ms) for each in manual
+    )
     may_stand_in = has_later_run or not isinstance(schedule.spec.trigger, Manual)
     evidence = replace(evidence, other_runs=other_runs, is_pruned=has_lost_runs, may_stand_in=may_stand_in)
     if not isinstance(schedule.spec.trigger, After):
@@ -319,7 +324,8 @@ def _find_earlier_successes(db: sqlite3.Connection, run: Run, before_ms: int) ->
     failure_ms = nearby_runs.first_open_failure_ms(db, run.schedule_id, run.created_ms)
     if failure_ms is None:
         return []
-    successes = (each for each in nearby_runs.manual(db, run.schedule_id, failure_ms) if each.is_success)
+    runs = nearby_runs.manual_done_or_unfinished(db, run.schedule_id, failure_ms)
+    successes = (each for each in runs if each.is_success)
     return [OtherRun("manual", each) for each in successes if each.ended_ms is not None and each.ended_ms < before_ms]
 
 
@@ -369,9 +375,8 @@ def _period_start_ms(db: sqlite3.Connection, schedule: Schedule, at_ms: int) -> 
     return max((each for each in starts_ms if each is not None and each < at_ms), default=at_ms)
 
 
-def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int, besides: str = "") -> list[OtherRun]:
-    other_runs = _other_runs_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
-    return [each for each in other_runs if each.run is None or each.run.run_id != besides]
+def _find_manual_runs(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> list[OtherRun]:
+    return _other_runs_among(db, "manual", nearby_runs.manual(db, schedule_id, since_ms))
 
 
 def _under_once(db: sqlite3.Connection, schedule: Schedule, evidence: Evidence, work: Run | Span) -> Evidence:

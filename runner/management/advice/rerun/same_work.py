@@ -32,10 +32,10 @@ def find_same_work(db: sqlite3.Connection, evidence: Evidence, work: Run | int) 
 def _unfinished_other_runs(db: sqlite3.Connection, evidence: Evidence) -> Iterator[Run]:
     """Leave out the runs that only overlap it. They are for other times."""
     for work in (evidence, *evidence.dependants.values()):
-        for kind, summary, _ in work.other_runs:
-            if kind == "overlapping" or summary is None or summary.state in TERMINAL:
+        for other in work.other_runs:
+            if other.kind == "overlapping" or other.run is None or other.run.state in TERMINAL:
                 continue
-            if (run := queries.run(db, summary.run_id)) is not None:
+            if (run := queries.run(db, other.run.run_id)) is not None:
                 yield run
 
 

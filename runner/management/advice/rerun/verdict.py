@@ -49,7 +49,7 @@ _RESULTS: Final = {
 }
 
 
-class OtherRun(NamedTuple):
+class OtherRun(Struct, frozen=True, gc=False):
     """Another run of the same schedule, which may have done the work or is still to run.
 
     Attributes:
@@ -59,6 +59,15 @@ class OtherRun(NamedTuple):
     kind: OtherRunKind
     run: RunSummary | None
     has_other_params: bool = False
+
+
+class _Candidate(Struct, frozen=True, gc=False):
+    """A run that a verdict names or counts. It may have done the work of `dependants`, or else the work itself."""
+
+    kind: OtherRunKind
+    run: RunSummary
+    has_other_params: bool
+    dependants: tuple[str, ...]
 
 
 class Edits(NamedTuple):
@@ -132,23 +141,28 @@ def decide(evidence: Evidence) -> Assessment:
 
 def _other_runs(evidence: Evidence) -> Iterator[ReasonForm]:
     """Name the likeliest runs to have done the work or that of a dependant, and count the rest."""
-    found: dict[str, ReasonForm] = {}  # a manual run, for example, may also be an overlapping one
+    found: dict[str, _Candidate] = {}  # a manual run, for example, may also be an overlapping one
     for names, work in (((), evidence), *(((name,), each) for name, each in evidence.dependants.items())):
-        for kind, run, has_other_params in work.other_runs:
+        for other in work.other_runs:
+            run = other.run
             if run is not None:
-                row = _name_run(kind, run, has_other_params=has_other_params)
-                found.setdefault(run.run_id, _for_dependants(names, row))
-    rows = sorted(found.values(), key=lambda each: (not each.successes, not each.is_unfinished))
-    yield from rows[:MAX_NAMED]
+                found.setdefault(run.run_id, _Candidate(other.kind, run, other.has_other_params, names))
+    ranked = sorted(found.values(), key=lambda each: (not each.run.is_success, _finished_ms(each.run) is not None))
+    for each in ranked[:MAX_NAMED]:
+        yield _for_dependants(each.dependants, _name_run(each.kind, each.run, has_other_params=each.has_other_params))
     for is_own in (True, False):
-        if unnamed := [each for each in rows[MAX_NAMED:] if is_own != bool(each.dependants)]:
+        if unnamed := [each for each in ranked[MAX_NAMED:] if is_own != bool(each.dependants)]:
             yield _count_runs(unnamed)
 
 
-def _name_run(kind: OtherRunKind, run: RunSummary, *, has_other_params: bool = False) -> ReasonForm:
-    ended_ms = run.ended_ms if run.state in TERMINAL else None  # a released Unknown run may still be running
+def _finished_ms(run: RunSummary) -> int | None:
     if run.state is RunState.SUCCEEDED:
-        ended_ms = run.succeeded_ms or ended_ms  # its report can arrive long afterwards
+        return run.succeeded_ms or run.ended_ms  # its report can arrive long afterwards
+    return run.ended_ms if run.state in TERMINAL else None  # a released Unknown run may still be running
+
+
+def _name_run(kind: OtherRunKind, run: RunSummary, *, has_other_params: bool = False) -> ReasonForm:
+    ended_ms = _finished_ms(run)
     at = None if ended_ms is None else _format_time(ended_ms)
     state = run.state.value
     if at:
@@ -172,8 +186,8 @@ def _name_run(kind: OtherRunKind, run: RunSummary, *, has_other_params: bool = F
     )
 
 
-def _count_runs(rows: Sequence[ReasonForm]) -> ReasonForm:
-    succeeded = sum(each.successes for each in rows)
+def _count_runs(rows: Sequence[_Candidate]) -> ReasonForm:
+    succeeded = sum(each.run.is_success for each in rows)
     text = f"{plural(len(rows), 'more run')} may have done this work, of which {succeeded} succeeded."
     names = dict.fromkeys(name for each in rows for name in each.dependants)
     return _for_dependants(tuple(names), ReasonForm("other_run", text, count=len(rows), succeeded=succeeded))
