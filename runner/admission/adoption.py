@@ -31,8 +31,8 @@ from fencepost.worker.protocol.frozen_target import claim_to_store
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 SCANS_PER_CONTACT_TIMEOUT: Final = 15
-_MAX_UNKNOWN: Final = 5_000
-"""Unknown attempts per scan. The next scan continues after them."""
+_MAX_UNKNOWN: Final = 1_000
+"""Unknown attempts of any kind that one scan examines. The next scan continues after them."""
 _KINDS: Final = [kind for kind, row in TARGET_KINDS.items() if row.runs_elsewhere]
 
 
@@ -54,7 +54,7 @@ class Adoptions:
     def __init__(self, owned: OwnedEpoch, runner: Runner, node: Node, memory: CheckpointCache, timing: Timing) -> None:
         self.owned = owned
         self._runner, self._node, self._memory, self._timing = runner, node, memory, timing
-        self._next_scan_s, self._scanned_until = 0.0, attestable.FIRST_CURSOR
+        self._next_scan_s, self._unknown = 0.0, attestable.Slices()
         self._candidates: dict[AttemptKey, Attempt] = {}
         self._offered_to: set[str] = set()
 
@@ -102,10 +102,9 @@ class Adoptions:
         """Return this generation's orphans, and the adopted attempts that their workers do not list."""
         generation = queries.head(db).generation
         opened = (each for of_worker in self._memory.open_attempts(db).values() for each in of_worker.values())
-        filters: dict[str, Sequence[str | int]] = {"state": ["Unknown"], "kind": _KINDS, "generation": [generation]}
-        unknown = list(attestable.iter_attestable(db, self._scanned_until, _MAX_UNKNOWN, **filters))
-        has_more = len(unknown) == _MAX_UNKNOWN
-        self._scanned_until = attestable.cursor_of(unknown[-1]) if has_more else attestable.FIRST_CURSOR
+        if self._unknown.is_done:
+            self._unknown = attestable.Slices()
+        unknown = attestable.unknown_elsewhere(db, self._unknown.next_bounds(db, _MAX_UNKNOWN))
         found = {}
         for attempt in (*filter(orphans.is_adoptable, opened), *unknown):
             holder = self.owned.workers.get(attempt.worker)

@@ -243,19 +243,20 @@ class RuleAlerts:
         if len(by_key) > limit:
             by_key = {self._group_key(condition): list(waits_s)}
         for key, names in by_key.items():
-            members = []
+            members, daily_keys = [], []
             for name in names:
                 members.append(self._member(name))
+                if (problem := self.check.problems[name]).pages_daily:
+                    daily_keys.append(str(problem.key))
                 yield []
             page = yield from self._page(self._take_key(key), names)
-            yield [*self._with_members(page, members), *self._recording_daily_pages(page.op, names)]
+            yield [*self._with_members(page, members), *self._recording_daily_pages(page.op, daily_keys)]
 
-    def _recording_daily_pages(self, page: ConditionChanged, names: Iterable[str]) -> Change:
+    def _recording_daily_pages(self, page: ConditionChanged, keys: Sequence[str]) -> Change:
         """Return the operations that store a page's time, because its alert may end long before the day does."""
         if self.rule == LOG or self.check.cluster_version < Feature.DAILY_PAGES.since:
             return []
-        problems = (self.check.problems[name] for name in names)
-        batches = batched((str(each.key) for each in problems if each.pages_daily), MEMBERS_PER_OP, strict=False)
+        batches = batched(keys, MEMBERS_PER_OP, strict=False)
         return [replace(page, update=AlertUpdate(), paged_daily=batch) for batch in batches]
 
     def _take_key(self, key: ConditionKey) -> ConditionKey:

@@ -12,7 +12,6 @@ import msgspec
 from fencepost.runner.checkpoint.ops import Change
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Event, Head, Pool, Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.access.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.access.routine_events import OF_RUN, run_key
@@ -313,23 +312,12 @@ def endpoints(
     namespaces: Collection[str] | None = None,
     after: tuple[str, str] = ("", ""),
     limit: int = -1,
-    unhealthy_only: bool = False,
 ) -> list[Endpoint]:
-    """Return a page of endpoints ordered by namespace and name; `unhealthy_only` selects disabled and failing ones."""
+    """Return a page of endpoints ordered by namespace and name."""
     among = "" if namespaces is None else f" AND namespace IN ({', '.join('?' * len(namespaces))})"
-    among += (
-        f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILURE_THRESHOLD})" if unhealthy_only else ""
-    )
     values = (*after, *sorted(namespaces or ()), limit)
     where = f"WHERE (namespace, name) > (?, ?){among} ORDER BY namespace, name LIMIT ?"
     return [endpoint_of(row) for row in db.execute(f"{_ENDPOINTS} {where}", values)]
-
-
-def count_pending_deliveries(db: sqlite3.Connection, endpoint: Endpoint) -> int:
-    """Count an endpoint's Pending deliveries."""
-    waiting = "SELECT COUNT(*) FROM runs WHERE namespace = ? AND endpoint = ? AND state = 'Pending'"
-    count: int = db.execute(waiting, (endpoint.namespace, endpoint.name)).fetchone()[0]
-    return count
 
 
 def has_deliveries(db: sqlite3.Connection, endpoint: Endpoint) -> bool:

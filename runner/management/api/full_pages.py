@@ -11,7 +11,7 @@ from fencepost.runner.management.api.request_kinds import Page
 MAX_SEARCHES: Final = 10
 """Searches per request that find too few rows, so that the response comes within any client's timeout."""
 ROWS_PER_STEP: Final = 50
-"""Most rows take microseconds, but any may be outstanding, and its advice takes about a millisecond."""
+"""Most rows take microseconds. Advice takes about a millisecond, so the lists of runs and jobs pause after each."""
 MAX_PAGE_BYTES: Final = 4 << 20
 """A page ends with the part that reaches this size."""
 

@@ -17,7 +17,7 @@ from fencepost.runner.management.api import full_pages
 from fencepost.runner.management.api.alerts.condition_monitor import ConditionMonitor
 from tests.support import backlogs
 from tests.support.large_site import undoing_changes
-from tests.support.required import BANK
+from tests.support.required import BANK, Site, schedule
 from tests.support.route_requests import contract_routes, prepared
 from tests.support.step_meter import yielding
 from tests.support.step_peaks import counting_work, shrinking
@@ -30,15 +30,15 @@ LIMITS = {
     *("FORMS_PER_SLICE", "NAMESPACES_PER_SLICE", "STEPS_PER_SLICE", "OPS_PER_COMMAND", "MEMBERS_PER_OP", "BATCH_SIZE"),
     *("MAX_EXAMINED", "MIN_EXAMINED", "MAX_SORTED", "FIRST_COUNTED", "MAX_COUNT", "MAX_COUNTED", "DURATION_SAMPLE"),
     *("MAX_LISTED", "MAX_ITEMS", "MAX_GROUPS", "MAX_NOTES", "_NEWEST_FAILURES", "RECHECKED", "MAX_PASSING"),
+    *("WORK_PER_READ", "READS_PER_ROUND", "SLICES_PER_ROUND", "_WORKS_PER_SLICE", "_SUCCESS_SAMPLE"),
 }
-MAX_GROWTH = 4
+MAX_GROWTH = 3
 """Units of work for each further item: enough to collect the results of earlier steps, but not to read a row."""
 OTHER_GROWTH = {
     # These requests list the backlog. One step derives the keys of all their items, which are at most 200.
     **dict.fromkeys(("/v1/rerun/batch", "/v1/resolve/batch", "/v1/cancel/batch"), 50),
-    # A step fills a sample or a round up to its cap, which these sizes do not reach, or lists the problems of one page.
-    **dict.fromkeys(("/v1/status", "/metrics"), 7),
-    MONITOR[1]: 14,
+    # With dependants, it has 5. The exhaustive test checks its steps with the longest chains.
+    MONITOR[1]: 6,
 }
 MAX_UNITS = 75_000
 """Of one step with the real limits: about 0.15 s on a slow host."""
@@ -113,6 +113,60 @@ async def test_a_step_without_its_limit_is_found(monkeypatch, limit, module, sha
     monkeypatch.setitem(globals(), "LIMITS", LIMITS - {limit})
     monkeypatch.setattr(module, limit, 1_000_000)
     assert await find_growth(shape, [("GET", path)])
+
+
+async def waiting_for_a_failing_endpoint(site, numbers):
+    """Deliveries wait for the endpoint, and so do the notifications of a rule."""
+    if not numbers[0]:
+        rule = {"namespace": "demo", "name": "pages", "on": ["failed"], "endpoint": "down"}
+        await site.post("/v1/apply", {"endpoints": [BANK | {"name": "down"}], "notify": [rule]})
+        site.db.execute("UPDATE endpoints SET failures = 9 WHERE name = 'down'")
+        site.voter.machine.clear_caches()
+    await backlogs.submit(site, ({"id": f"j{n}", "call": None, "webhook": {"endpoint": "down"}} for n in numbers))
+    for _ in numbers:
+        await site.named("/v1/trigger", "pages")
+
+
+async def test_waiting_deliveries_and_notifications_are_counted_exactly_in_slices():
+    site, peaks = Site(), []
+    for numbers in (range(SMALL), range(SMALL, LARGE)):
+        await waiting_for_a_failing_endpoint(site, numbers)
+        with small_slices(), yielding(site):
+            (endpoint,), (rule,) = await site.get("/v1/endpoints"), await site.get("/v1/notify")
+            (held_up,) = (await site.get("/v1/status"))["held_up"]
+            with counting_work(site.db) as peaks_of:
+                peaks.append(
+                    [(await peaks_of(site.get(path))).largest_step for path in ("/v1/endpoints", "/v1/notify")]
+                )
+        size = numbers.stop
+        assert (endpoint["waiting"], held_up["waiting"], rule["waiting"]) == (2 * size, 2 * size, size)
+    assert all(large - small < SLICE for small, large in zip(*peaks, strict=True)), peaks
+
+
+async def test_a_redelivery_of_many_missed_ranges_takes_them_a_step_at_a_time():
+    site, peaks = Site(), []
+    await site.post("/v1/apply", {"endpoints": [BANK]})
+    for numbers in (range(SMALL), range(SMALL, LARGE)):
+        await site.apply(*(schedule(f"s{n}", webhook={"endpoint": "bank"}) for n in numbers))
+        minute = (site.clock.now_ms - site.start_ms) // 60_000
+        for n in numbers:
+            site.skip(minute + 1, minute + 3, name=f"s{n}")
+        request = site.post("/v1/redeliver", {"endpoint": "demo/bank", "since": site.at(0), "dry_run": True})
+        with shrinking({"SLICE_ROWS", "MAX_WAITING"}, SLICE), yielding(site), counting_work(site.db) as peaks_of:
+            peaks.append((await peaks_of(request)).largest_step)
+    assert peaks[1] - peaks[0] <= MAX_GROWTH * (LARGE - SMALL), peaks
+
+
+async def test_outstanding_jobs_are_described_in_steps_of_their_own():
+    site, peaks = Site(), []
+    for numbers in (range(2), range(2, SMALL)):
+        await backlogs.one_task(site, numbers)
+        with yielding(site), counting_work(site.db) as peaks_of:
+            peaks.append(
+                [(await peaks_of(site.get(path))).by_function()["decide"] for path in ("/v1/jobs", "/v1/runs")]
+            )
+    assert all(peaks[0])
+    assert peaks[0] == peaks[1]
 
 
 async def test_a_redelivery_selects_and_counts_across_slices():

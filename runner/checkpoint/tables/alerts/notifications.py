@@ -182,11 +182,3 @@ def _with_exception(db: sqlite3.Connection, entry: Entry) -> Entry:
     # The run may have been rerun since.
     attempts = [each for each in queries.attempts(db, entry.event.run_id) if each.claimed_ms <= entry.event.at_ms]
     return replace(entry, exception=exception_class(attempts[-1])) if attempts else entry
-
-
-def count_pending_notifications(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:
-    """Count a rule's Pending notifications, and those among them that were already attempted."""
-    tried = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
-    query = f"SELECT COUNT(*), IFNULL(SUM({tried}), 0) FROM runs WHERE schedule_id = ? AND state = 'Pending'"
-    waiting, attempted = db.execute(query, (schedule_id,)).fetchone()
-    return waiting, attempted

@@ -2,12 +2,13 @@
 
 import json
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.access.events import newest_of_attempt_ms
+from fencepost.runner.checkpoint.tables.rows import ATTEMPT_COLUMNS, attempt_of
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, OPEN
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
@@ -112,11 +113,18 @@ class Slices:
     def is_done(self) -> bool:
         return self._after == _LAST_CURSOR
 
-    def next_bounds(self, db: sqlite3.Connection) -> dict[str, object]:
+    def next_bounds(self, db: sqlite3.Connection, attempts: int | None = None) -> dict[str, object]:
+        """Return the bounds of the next `attempts`, by default `SLICE_ATTEMPTS`."""
         after: dict[str, object] = {f"after{index}": value for index, value in enumerate(self._after)}
-        find_end = f"SELECT {_KEY} {_PAST_CURSOR} ORDER BY {_KEY} LIMIT 1 OFFSET {SLICE_ATTEMPTS - 1}"
+        find_end = f"SELECT {_KEY} {_PAST_CURSOR} ORDER BY {_KEY} LIMIT 1 OFFSET {(attempts or SLICE_ATTEMPTS) - 1}"
         self._after = db.execute(find_end, after).fetchone() or _LAST_CURSOR
         return after | {f"last{index}": value for index, value in enumerate(self._after)}
+
+
+def unknown_elsewhere(db: sqlite3.Connection, bounds: Mapping[str, object]) -> list[Attempt]:
+    """Return the Unknown pods and remote jobs within the bounds that `Slices` returned."""
+    query = f"SELECT {ATTEMPT_COLUMNS} {IN_SLICE} AND +state = 'Unknown' AND kind IN ({_ELSEWHERE}) ORDER BY {_KEY}"
+    return [attempt_of(row) for row in db.execute(query, bounds)]
 
 
 def count_in_flight(

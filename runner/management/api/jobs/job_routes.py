@@ -191,7 +191,7 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
         def read_part(context: ReadContext, cursor: C | None, limit: int) -> Sliced[tuple[list[JobForm], C | None]]:
             db, schedule_ids, reached = yield from find((yield), selection, cursor, limit)
             is_running, version = context.owner.is_still_running, context.node.cluster_version
-            return _job_forms(db, schedule_ids, request.principal, is_running, version), reached
+            return (yield from _job_forms(db, schedule_ids, request.principal, is_running, version)), reached
 
         return Read(lambda _, context: fill_page(partial(read_part, context), after, query.limit))
 
@@ -229,12 +229,14 @@ def find_job(
 
 def _job_forms(
     db: sqlite3.Connection, schedule_ids: Sequence[str], principal: Principal, is_running: IsStillRunning, version: int
-) -> list[JobForm]:
-    cluster_id = queries.head(db).cluster_id
-    return [
-        job_form(db, cluster_id, job, principal, is_running, version=version)
-        for job in job_rows.by_ids(db, schedule_ids)
-    ]
+) -> Sliced[list[JobForm]]:
+    cluster_id, forms = queries.head(db).cluster_id, list[JobForm]()
+    for schedule_id in schedule_ids:
+        for job in job_rows.by_ids(db, [schedule_id]):
+            forms.append(job_form(db, cluster_id, job, principal, is_running, version=version))
+            if forms[-1].outstanding:
+                db = yield  # its advice takes a millisecond
+    return forms
 
 
 def job_form(

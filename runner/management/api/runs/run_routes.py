@@ -276,8 +276,8 @@ def _history_forms(
     forms = []
     for row in rows:
         forms.append(form_of(row))
-        if forms[-1].outstanding and not (isinstance(row, Run) and row.is_job):
-            yield  # its advice can search a chain of dependants
+        if forms[-1].outstanding:
+            yield  # its advice takes a millisecond, and more if it searches a chain of dependants
     return forms
 
 

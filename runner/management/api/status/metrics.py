@@ -190,7 +190,7 @@ class _ScheduleSeries:
         heads = {
             name: f"# HELP {name} {help_text}\n# TYPE {name} {kind}\n" for name, (kind, help_text) in _FAMILIES.items()
         }
-        return "".join(part for name, lines in self._lines.items() for part in (heads[name], *lines)).encode()
+        return "".join(heads[name] + "".join(lines) for name, lines in self._lines.items()).encode()
 
 
 class _StatusCollector(Collector):

@@ -35,9 +35,14 @@ from fencepost.runner.management.api.status.voter_status import (
     clock_offsets_s,
     status_form,
     with_measurements,
+    with_undelivered,
     with_unresolved,
 )
 from fencepost.runner.management.api.status.work_account import WorkAccount
+from fencepost.runner.management.api.webhooks.webhook_routes import (
+    scan_blocked_endpoints,
+    scan_undelivered_notifications,
+)
 from fencepost.runner.owner.problems import parse_ms
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
@@ -100,10 +105,12 @@ def scan_overview(
     db = yield
     now_ms = max(queries.head(db).now_ms, management.clock.wall_ms())
     yield from management.failures.refresh(now_ms, management.clock.mono_s())
+    endpoints = yield from scan_blocked_endpoints(principal, limit + 1)
+    rules = yield from scan_undelivered_notifications(principal)
     db = yield
     while not unresolved.advance(db):
         db = yield
-    return _read_status(db, management, principal, limit, unresolved)
+    return with_undelivered(_read_status(db, management, principal, limit, unresolved), endpoints, rules, limit)
 
 
 def _read_status(

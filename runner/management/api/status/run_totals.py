@@ -37,8 +37,8 @@ _NEXT_SKIPS: Final = """
     SELECT (SELECT SUM(count) FROM slice), last_ms, MAX(schedule_id) FROM slice
     WHERE last_ms = (SELECT MAX(last_ms) FROM slice)"""
 _COUNT_BY_POOL: Final = (
-    "SELECT pool, COUNT(*), MAX(run_id) FROM (SELECT pool, run_id FROM runs INDEXED BY {}"  # noqa: S608 -- constants only
-    f" state = 'Pending' AND run_id > :after ORDER BY run_id LIMIT {INDEX_SLICE_ROWS}) GROUP BY pool"
+    "SELECT pool, COUNT(*), MAX(run_id) FROM (SELECT pool, run_id FROM runs INDEXED BY {}"
+    " state = 'Pending' AND run_id > :after ORDER BY run_id LIMIT :limit) GROUP BY pool"
 )
 _NEXT_PENDING: Final = _COUNT_BY_POOL.format("runs_by_state WHERE")
 _NEXT_PENDING_IN_NAMESPACE: Final = _COUNT_BY_POOL.format("runs_of_namespace WHERE namespace = :namespace AND")
@@ -95,7 +95,7 @@ def scan_pending(namespaces: Collection[str] | None) -> Sliced[dict[str, int]]:
     for namespace in [None] if namespaces is None else sorted(namespaces):
         query = _NEXT_PENDING if namespace is None else _NEXT_PENDING_IN_NAMESPACE
         after = ""
-        while rows := db.execute(query, {"namespace": namespace, "after": after}).fetchall():
+        while rows := db.execute(query, {"namespace": namespace, "after": after, "limit": INDEX_SLICE_ROWS}).fetchall():
             counts.update({pool: count for pool, count, _ in rows})
             after = max(last_id for _, _, last_id in rows)
             db = yield

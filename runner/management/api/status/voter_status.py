@@ -13,6 +13,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
 from fencepost.conditions.health import with_workers
 from fencepost.models.common import MAX_LISTED
+from fencepost.models.deliveries import NotifyForm
 from fencepost.models.status.cluster import (
     BlockedPoolForm,
     CallerForm,
@@ -44,9 +45,7 @@ from fencepost.runner.management.api.ports import Contact, Owner
 from fencepost.runner.management.api.recovery.unresolved import UnresolvedSearch
 from fencepost.runner.management.api.status import measurements
 from fencepost.runner.management.api.status.run_totals import run_totals
-from fencepost.runner.management.api.webhooks.webhook_routes import undelivered_notifications
 from fencepost.runner.management.forms.blocked import describe_problem
-from fencepost.runner.management.forms.webhooks.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.runner.schedule_spec import FullName
 from fencepost.runner.workers.registry import credential_of
@@ -174,14 +173,6 @@ def _stranded_form(key: GroupKey, group: StrandedGroup, absent: Sequence[Princip
     )
 
 
-def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
-    """Yield the accessible endpoints that are failing, or disabled with deliveries waiting."""
-    for row in queries.endpoints(db, namespaces=principal.namespaces, unhealthy_only=True):
-        waiting, message = queries.count_pending_deliveries(db, row), describe_endpoint_problem(db, row)
-        if message and (waiting or not row.off):
-            yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, message)
-
-
 def _blocked_pools(db: sqlite3.Connection, unresolved: UnresolvedSearch) -> Iterator[BlockedPoolForm]:
     limits = queries.pool_limits(db)
     for name, slots in sorted(unresolved.slots_by_pool.items()):
@@ -295,7 +286,6 @@ def status_form(
     """Return this voter's status, before `with_measurements`. Owner-only fields may be null."""
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
-    untold = {f"{each.namespace}/{each.name}": each for each in undelivered_notifications(db, principal)}
     totals = run_totals(db, namespaces)
     cap = _ListCap(limit, {"runs"} if totals.is_capped else set())
     form = StatusForm(
@@ -330,15 +320,28 @@ def status_form(
         timing=dict(timing),
         unresolved=unresolved.count,
         troubled=[],
-        held_up=cap.first("held_up", _blocked_endpoints(db, principal)),
+        held_up=[],
         uncovered_namespaces=cap.first("uncovered_namespaces", uncovered_namespaces(db, namespaces, MAX_LISTED + 1)),
         truncated=sorted(cap.truncated),
-        untold=[f"{name}: {each.says}" for name, each in untold.items()],
-        rule_endpoints={name: each.endpoint.rpartition("/")[2] for name, each in untold.items() if each.endpoint},
+        untold=[],
         trouble=status.trouble,
         certificates=dict(certificates),
     )
     return with_workers(form, workers_form(db, owner, principal, valid_workers, limit) if owner.is_owner else None)
+
+
+def with_undelivered(
+    form: StatusForm, endpoints: Sequence[HeldUpForm], rules: Sequence[NotifyForm], limit: int
+) -> StatusForm:
+    """Add up to `limit` blocked endpoints, and the rules whose notifications may be undelivered."""
+    cap, by_name = _ListCap(limit, {*form.truncated}), {f"{each.namespace}/{each.name}": each for each in rules}
+    return replace(
+        form,
+        held_up=cap.first("held_up", endpoints),
+        truncated=sorted(cap.truncated),
+        untold=[f"{name}: {each.says}" for name, each in by_name.items()],
+        rule_endpoints={name: each.endpoint.rpartition("/")[2] for name, each in by_name.items() if each.endpoint},
+    )
 
 
 def with_unresolved(db: sqlite3.Connection, form: StatusForm, search: UnresolvedSearch) -> StatusForm:

@@ -2,11 +2,13 @@
 
 import sqlite3
 from bisect import insort
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
-from typing import Final
+from operator import itemgetter
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from msgspec import UNSET
@@ -67,6 +69,14 @@ class _MissedRange:
     schedule: Schedule
     skip: SkipRange
     from_ms: int
+
+
+class _Delivery(NamedTuple):
+    """A run, or an occurrence of the missed range at `range_index` with the ID that its run will have."""
+
+    at_ms: int
+    run_id: str
+    range_index: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,42 +273,35 @@ def _take_oldest(
     Deliveries with the same time stay in one batch, unless they alone exceed it.
     Ranges that the current calendar does not reproduce are left out and returned in `unclear`.
     """
-
-    def future_run_id(missed_range: _MissedRange, at_ms: int) -> str:
-        """Return the ID that a missed occurrence's run will have."""
-        return ids.run_id(cluster_id, missed_range.schedule.schedule_id, format_timestamp(at_ms), at_ms)
-
-    missed: list[tuple[_MissedRange, list[int]]] = []
-    unclear: list[SkipRange] = []
-    for missed_range in missed_ranges:
-        times_ms = yield from _missed_times(missed_range, MAX_WAITING + 2)
+    oldest, unclear = [_Delivery(at_ms, run_id, None) for at_ms, run_id in runs], list[SkipRange]()
+    for index, missed in enumerate(missed_ranges):
+        yield
+        times_ms = yield from _missed_times(missed, MAX_WAITING + 2)
         if times_ms is None:
-            unclear.append(missed_range.skip)
-        elif times_ms:  # only the first can share the cursor's time
-            missed.append(
-                (missed_range, times_ms if future_run_id(missed_range, times_ms[0]) > after else times_ms[1:])
-            )
-    times = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, times_ms in missed for at_ms in times_ms])
+            unclear.append(missed.skip)
+        for at_ms in times_ms or ():
+            run_id = ids.run_id(cluster_id, missed.schedule.schedule_id, format_timestamp(at_ms), at_ms)
+            if len(oldest) > MAX_WAITING and (at_ms, run_id) > oldest[-1][:2]:
+                break
+            if run_id > after:
+                insort(oldest, _Delivery(at_ms, run_id, index), key=itemgetter(0, 1))
+                del oldest[MAX_WAITING + 1 :]
+    yield
     more_from_ms = cursor = None
-    if len(times) > MAX_WAITING:
-        more_from_ms = times[MAX_WAITING]
-        last_ms = max(times[0], more_from_ms - 1)
-        missed = [
-            (missed_range, [at_ms for at_ms in times_ms if at_ms <= last_ms]) for missed_range, times_ms in missed
-        ]
-        candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
-        candidates += [future_run_id(missed_range, at_ms) for missed_range, times_ms in missed for at_ms in times_ms]
-        cursor = sorted(candidates)[:MAX_WAITING][-1]
-        runs = [run for run in runs if run[1] <= cursor]
-        missed = [
-            (missed_range, [at_ms for at_ms in times_ms if future_run_id(missed_range, at_ms) <= cursor])
-            for missed_range, times_ms in missed
-        ]
+    if len(oldest) > MAX_WAITING:
+        more_from_ms = oldest.pop().at_ms
+        oldest = [each for each in oldest if each.at_ms < more_from_ms] or oldest
+        cursor = max(each.run_id for each in oldest)
+    times_by_range = defaultdict[int, list[int]](list)
+    for each in oldest:
+        if each.range_index is not None:
+            times_by_range[each.range_index].append(each.at_ms)
     ops = []
-    for missed_range, times_ms in missed:
-        if times_ms:
-            ops.append((yield from _split_range(missed_range, times_ms)))
-    return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
+    for index, times_ms in sorted(times_by_range.items()):
+        yield
+        ops.append((yield from _split_range(missed_ranges[index], times_ms)))
+    run_ids = tuple(run_id for _, run_id in runs if cursor is None or run_id <= cursor)
+    return Selection(run_ids, tuple(ops), more_from_ms, tuple(unclear), cursor)
 
 
 def _missed_times(missed: _MissedRange, limit: int) -> Sliced[list[int] | None]:
@@ -314,6 +317,8 @@ def _missed_times(missed: _MissedRange, limit: int) -> Sliced[list[int] | None]:
             if one.at_ms > skip.last_ms:
                 break
             found.append(one.at_ms)
+            if len(found) % STEP == 0:
+                yield
     except BadExpression:
         return None
     return found

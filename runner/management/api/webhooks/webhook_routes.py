@@ -1,6 +1,5 @@
 """Webhook endpoints, deliveries and notification rules."""
 
-import sqlite3
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -9,13 +8,14 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.deliveries import REDELIVER, EndpointForm, NotifyForm, RedeliverBody, RedeliveryForm
 from fencepost.models.queries import LIST_DELIVERIES, LIST_ENDPOINTS, LIST_RULES, DeliveriesQuery, NamesQuery
+from fencepost.models.status.cluster import HeldUpForm
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
-from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.alerts.notifications import count_pending_notifications
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.schedules import schedule_lists
-from fencepost.runner.checkpoint.tables.slices import Sliced
+from fencepost.runner.checkpoint.tables.slices import SLICE_ROWS, Sliced
+from fencepost.runner.checkpoint.tables.webhooks import backlog
 from fencepost.runner.management.advice.offers import requested_mark
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.access.permissions import require_visible_runs
@@ -25,7 +25,7 @@ from fencepost.runner.management.api.request_kinds import Change, DeferredChange
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.webhooks import deliveries
 from fencepost.runner.management.forms.notify import notify_form
-from fencepost.runner.management.forms.webhooks.endpoints import endpoint_form
+from fencepost.runner.management.forms.webhooks.endpoints import describe_endpoint_problem, endpoint_form
 from fencepost.runner.schedule_spec import FullName
 
 router: Final = Router()
@@ -79,36 +79,56 @@ def get_notify(request: Request, query: NamesQuery) -> ParsedRequest:
 
 
 def _read_page[F: (EndpointForm, NotifyForm)](
-    describe: Callable[[sqlite3.Connection, Principal, FullName, int], list[F]], request: Request, query: NamesQuery
+    describe: Callable[[Principal, FullName, int], Sliced[list[F]]], request: Request, query: NamesQuery
 ) -> Read:
     def read_part(after: FullName, limit: int) -> Sliced[tuple[list[F], FullName | None]]:
-        forms = describe((yield), request.principal, after, limit)
+        forms = yield from describe(request.principal, after, limit)
         return forms, (forms[-1].namespace, forms[-1].name) if len(forms) == limit else None
 
     first = name_parts(query.after) or ("", "")
     return Read(lambda *_: fill_page(read_part, first, query.limit))
 
 
-def _endpoint_forms(db: sqlite3.Connection, principal: Principal, after: FullName, limit: int) -> list[EndpointForm]:
+def _endpoint_forms(principal: Principal, after: FullName, limit: int) -> Sliced[list[EndpointForm]]:
     """Return the next visible endpoints with their health and backlog, ordered by namespace and name."""
-    return [
-        endpoint_form(db, row, queries.count_pending_deliveries(db, row), used=queries.has_deliveries(db, row))
-        for row in queries.endpoints(db, namespaces=principal.namespaces, after=after, limit=limit)
-    ]
+    forms = []
+    for row in queries.endpoints((yield), namespaces=principal.namespaces, after=after, limit=limit):
+        waiting = yield from backlog.count_deliveries((row.namespace, row.name))
+        db = yield
+        forms.append(endpoint_form(db, row, waiting, used=queries.has_deliveries(db, row)))
+    return forms
 
 
-def _rule_forms(db: sqlite3.Connection, principal: Principal, after: FullName, limit: int) -> list[NotifyForm]:
-    found = list(schedule_lists.page(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
-    return [_rule_form(db, row) for row in found]
+def scan_blocked_endpoints(principal: Principal, limit: int) -> Sliced[list[HeldUpForm]]:
+    """Return the first accessible endpoints that are failing, or disabled with deliveries waiting."""
+    forms: list[HeldUpForm] = []
+    for name in (yield from backlog.scan_unhealthy_endpoints(principal.namespaces)):
+        waiting = yield from backlog.count_deliveries(name)
+        db = yield
+        row = queries.endpoint(db, *name)
+        if row is not None and (waiting or not row.off) and (message := describe_endpoint_problem(db, row)):
+            forms.append(HeldUpForm("/".join(name), waiting, message))
+        if len(forms) == limit:
+            break
+    return forms
 
 
-def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> list[NotifyForm]:
+def _rule_forms(principal: Principal, after: FullName, limit: int) -> Sliced[list[NotifyForm]]:
+    forms = []
+    for row in schedule_lists.page((yield), namespaces=principal.namespaces, after=after, limit=limit, rules=True):
+        counts = yield from backlog.count_notifications(row.schedule_id)
+        db = yield
+        endpoint = queries.endpoint(db, row.spec.namespace, row.spec.endpoint) if row.spec.endpoint else None
+        forms.append(notify_form(row, endpoint, *counts))
+    return forms
+
+
+def scan_undelivered_notifications(principal: Principal) -> Sliced[list[NotifyForm]]:
     """Return each enabled rule whose notifications may be undelivered."""
-    found = schedule_lists.page(db, rules=True, namespaces=principal.namespaces)
-    rows = (_rule_form(db, row) for row in found if row.enabled)
-    return [row for row in rows if row.says]
-
-
-def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
-    endpoint = queries.endpoint(db, row.spec.namespace, row.spec.endpoint) if row.spec.endpoint else None
-    return notify_form(row, endpoint, *count_pending_notifications(db, row.schedule_id))
+    found, after = list[NotifyForm](), ("", "")
+    while True:
+        forms = yield from _rule_forms(principal, after, SLICE_ROWS)
+        found += (each for each in forms if each.enabled and each.says)
+        if len(forms) < SLICE_ROWS:
+            return found
+        after = (forms[-1].namespace, forms[-1].name)

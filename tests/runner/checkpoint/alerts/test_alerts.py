@@ -12,10 +12,11 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled
 from fencepost.runner.checkpoint.states.endpoint import health_of
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, slices
 from fencepost.runner.checkpoint.tables.alerts.event_queue import Entry
 from fencepost.runner.checkpoint.tables.alerts.notifications import Draft, uncovered_namespaces
 from fencepost.runner.checkpoint.tables.status import schedule_health
+from fencepost.runner.checkpoint.tables.webhooks.backlog import scan_unhealthy_endpoints
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.access.permissions import protect_global_rules
 from fencepost.runner.management.api.deployment.apply_request import check_request
@@ -137,7 +138,8 @@ def test_one_run_marks_an_endpoint_failing_and_notifies_from_version_2(version, 
     run_id = driver.create_run()
     for n in range(1, 10):
         attempt(driver, run_id, n, 405)
-        assert [*map(health_of, queries.endpoints(driver.db, unhealthy_only=True))] == ["failing"] * (n >= 5)
+        unhealthy = slices.complete(driver.db, scan_unhealthy_endpoints(None))
+        assert [health_of(queries.endpoint(driver.db, *name)) for name in unhealthy] == ["failing"] * (n >= 5)
         assert driver.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
 
 
