@@ -300,6 +300,7 @@ IS_SCHEDULE: Final = "listens = 0"
 IS_JOB: Final = "listens < 0"
 NOT_JOB: Final = "listens >= 0"
 IS_RULE: Final = "listens > 0"
+NOT_RULE: Final = "listens IN (0, -1)"  # a list, so that an index's later columns stay usable
 IS_NAMESPACE_RULE: Final = "listens = 1"
 IS_GLOBAL_RULE: Final = "listens = 3"
 WATCHES_CLUSTER: Final = "listens >= 2"

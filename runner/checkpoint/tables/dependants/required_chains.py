@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     IS_REQUIRED_OR_DEFAULT,
     IS_SCHEDULE,
     LISTENS_OF_JOB,
+    NOT_RULE,
     REQUIRED_WITHIN_S,
     RUNS_AFTER,
 )
@@ -52,7 +53,7 @@ _SHORTEST_LIMIT: Final = (
     f" WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0 ORDER BY 1 LIMIT 1"
 )
 _IN_NAMESPACE: Final = (
-    f"SELECT 1 {_REQUIRED} AND listens IN (0, {LISTENS_OF_JOB}) AND namespace = ? AND deleted_ms IS NULL LIMIT 1"
+    f"SELECT 1 {_REQUIRED} AND {NOT_RULE} AND namespace = ? AND deleted_ms IS NULL LIMIT 1"
 )
 _NEXT_NAMESPACE: Final = (
     f"SELECT namespace {_REQUIRED} AND listens = ? AND namespace > ? AND deleted_ms IS NULL ORDER BY namespace LIMIT 1"
