@@ -33,7 +33,7 @@ STATES = {
     "outlives": 915,
     "compact": 3_399,
     "rollback": 2_518,
-    "rewind": 4_664,
+    "rewind": 4_356,
     "offer-crash": 2_729,
     "offer-takeover": 1_890,
     "offer-cancel": 2_076,
