@@ -52,9 +52,7 @@ _SHORTEST_LIMIT: Final = (
     f"SELECT {REQUIRED_WITHIN_S} FROM schedules INDEXED BY schedules_by_limit"
     f" WHERE {IS_SCHEDULE} AND {REQUIRED_WITHIN_S} > 0 ORDER BY 1 LIMIT 1"
 )
-_IN_NAMESPACE: Final = (
-    f"SELECT 1 {_REQUIRED} AND {NOT_RULE} AND namespace = ? AND deleted_ms IS NULL LIMIT 1"
-)
+_IN_NAMESPACE: Final = f"SELECT 1 {_REQUIRED} AND {NOT_RULE} AND namespace = ? AND deleted_ms IS NULL LIMIT 1"
 _NEXT_NAMESPACE: Final = (
     f"SELECT namespace {_REQUIRED} AND listens = ? AND namespace > ? AND deleted_ms IS NULL ORDER BY namespace LIMIT 1"
 )
