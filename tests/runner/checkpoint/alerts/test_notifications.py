@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Delete,
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alerts.notifications import drafts
+from fencepost.runner.checkpoint.tables.slices import complete
 from fencepost.runner.management.api.webhooks import webhook_routes
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.retention import scan_expired
@@ -196,16 +197,16 @@ def test_status_reports_a_rule_with_an_undelivered_notification() -> None:
     driver = checkpoint_with_rule()
     ended(driver, 1_000, succeeded=False)
     (notice,) = notices(driver)
-    assert webhook_routes.undelivered_notifications(driver.db, TENANT) == []
+    assert complete(driver.db, webhook_routes.scan_undelivered_notifications(TENANT)) == []
     driver.claim(notice.run_id)
     driver.admit(notice.run_id, reservation=notice.run_id)
     driver.report(Finish, notice.run_id, succeeded=False, reason="no_answer", exit_code=None, ended_ms=driver.now_ms)
     assert [
         f"{each.namespace}/{each.name}: {each.says}"
-        for each in webhook_routes.undelivered_notifications(driver.db, TENANT)
+        for each in complete(driver.db, webhook_routes.scan_undelivered_notifications(TENANT))
     ] == ["demo/on-call: 1 notification undelivered; see `fencepost deliveries`"]
     elsewhere = Principal("theo", "operator", namespaces=frozenset({"other"}))
-    assert webhook_routes.undelivered_notifications(driver.db, elsewhere) == []
+    assert complete(driver.db, webhook_routes.scan_undelivered_notifications(elsewhere)) == []
 
 
 def test_notifications_are_sent_while_the_cluster_is_frozen() -> None:
