@@ -45,14 +45,14 @@ async def test_each_problem_is_a_row_with_a_count_an_age_and_one_button():
         needs = (await (await site.sign_in()).text()).partition('id="needs"')[2].partition("</section>")[0]
         cells = [each.partition("</details>")[2] for each in needs.split('<li class="problem">')[1:]]
         assert [words(each) for each in cells] == [
-            "2 jobs began 0 s ago Was it done?",
-            "12 jobs began 0 s ago Rerun …",
             "1 run began 20 min 40 s ago What to do",
             "1 run began 31 min 33 s ago What to do",
+            "2 jobs began 0 s ago Was it done?",
+            "12 jobs began 0 s ago Rerun …",
             "1 schedule began 1 h 12 min ago Show the run",
             "1 ongoing Cluster",
         ]
-        for row, work in zip(cells[2:4], ("media/transcode", "ops/nightly-backup"), strict=True):
+        for row, work in zip(cells[:2], ("media/transcode", "ops/nightly-backup"), strict=True):
             assert work in section(await site.get(re.search('href="./([^"]+)"', row)[1]), "known")
 
 
