@@ -40,27 +40,38 @@ from fencepost.runner.schedule_spec import (
 MAX_FORMER_TIMES: Final = 12
 
 
+class Displaced(NamedTuple):
+    """The times that an edit ended. A further edit before `until_ms` would have replaced it, and brought them back."""
+
+    side: Side
+    until_ms: int
+
+
 class Comparison(NamedTuple):
     """Where the rule puts the cutover between two calendars.
 
     Attributes:
         expires_ms: the next occurrence of either passes then, which may change the result.
-        displaced: the times that the previous edit ended, if this edit could have replaced that one in lost history.
+        displaced: the times that the previous edit ended, if it has made a difference.
     """
 
     old: Side
     new: Side
     boundary: Boundary
     expires_ms: int
-    displaced: Side | None = None
+    displaced: Displaced | None = None
 
-    def lost_until_ms(self, backup_ms: int, restored_ms: int | None) -> int:
+    def lost_until_ms(self, lost_ms: Sequence[tuple[int, int]]) -> int:
         """Return the last former occurrence, if this edit may have given their period a run in lost history; else 0."""
-        remaining_ms = next(self.old.times_after(self.old.passed_ms), MAX_TIMESTAMP_MS)
-        former_ms = self.boundary.former_ms or 0
-        if restored_ms is None or remaining_ms > former_ms:
+        former_ms, displaced = self.boundary.former_ms or 0, self.displaced
+        if (
+            not lost_ms
+            or (remaining_ms := next(self.old.times_after(self.old.passed_ms), MAX_TIMESTAMP_MS)) > former_ms
+        ):
             return 0
-        for side in filter(None, (self.new, self.displaced)):
+        doubts = [(self.new, span) for span in lost_ms]
+        doubts += [(displaced.side, span) for span in lost_ms if displaced and 0 < span[0] < displaced.until_ms]
+        for side, (backup_ms, restored_ms) in doubts:
             timing = side.pieces[-1]
             from_ms = max(
                 period_start_ms(self.old, side, remaining_ms) - 1, backup_ms - MAX_MOVE_MS * bool(timing.shift)
@@ -86,7 +97,7 @@ class _Former(NamedTuple):
     side: Side
     decided_ms: int
     expires_ms: int
-    displaced: Side | None
+    displaced: Displaced | None
 
 
 def decide(
@@ -104,12 +115,12 @@ def decide(
     trigger, latest = recurring_part(spec.trigger), former.times[-1]
     anchor_ms = latest.anchor_ms if trigger == latest.trigger else _next_second_ms(now_ms)
     present_ms = min(listed_past_times(spec, row, head), default=now_ms + 1) - 1
-    planned_ms = _inherited_ms(source, now_ms) if retiming.is_replacement else 0
+    planned_ms, doubted_ms = _inherited_ms(source, now_ms) if retiming.is_replacement else (0, 0)
     if retiming.is_immediate or spec.shadow or unit_of(trigger) is None:
         until_ms = max(present_ms, source.watermark_ms)
         former_ms = min([until_ms, *(at_ms - 1 for at_ms in omitted_times_ms(source, former.side))])
         splice = Splice(_until(former.times, former_ms, now_ms), until_ms, now_ms, now_ms)
-        return Decision(Cutover(retiming, splice, anchor_ms, former.expires_ms, planned_ms))
+        return Decision(Cutover(retiming, splice, anchor_ms, former.expires_ms, planned_ms, doubted_ms))
 
     restarts = isinstance(trigger, Every) and counts_from_apply(trigger) and trigger != latest.trigger
     if isinstance(trigger, Every) and restarts:
@@ -123,7 +134,7 @@ def decide(
         comparison = Comparison(former.side, new, boundary, former.expires_ms)
     else:
         comparison = _compare(former, new, times)
-    lost_until_ms = comparison.lost_until_ms(retiming.backup_ms, head.restored_ms)
+    lost_until_ms = max(comparison.lost_until_ms(retiming.lost_ms), doubted_ms)
     splice = _splice_at(comparison.boundary, former.times, now_ms)
     cutover = Cutover(retiming, splice, anchor_ms, comparison.expires_ms, planned_ms, lost_until_ms)
     return Decision(replace(cutover, keeps_left_out=source.left_out_ms is not None), comparison)
@@ -190,7 +201,7 @@ def _stored_times(row: Schedule) -> list[Times]:
 
 def _read_former(source: Schedule, now_ms: int, retiming: Retiming) -> _Former:
     """Read a schedule's times, without the last edit if that has made no difference yet."""
-    times, backup_ms = _stored_times(source), retiming.backup_ms
+    times = _stored_times(source)
     if retiming.since_ms is not None:
         times[0] = replace(times[0], after_ms=min(times[0].after_ms, retiming.since_ms))
     base = timing_of(source.spec, source.anchor_ms)
@@ -203,8 +214,8 @@ def _read_former(source: Schedule, now_ms: int, retiming: Retiming) -> _Former:
         if not any(_has_passed(each) for each in affected):
             times[-2:] = [continued]
             expires_ms = _next_passing_ms(affected[-1])
-        elif backup_ms and not any(_has_passed(_side(each.pieces, backup_ms, backup_ms)) for each in affected):
-            displaced = affected[0]
+        elif retiming.lost_ms:
+            displaced = Displaced(affected[0], min(_next_passing_ms(Side(each.pieces, 0)) for each in affected))
     # The oldest times that are known stand in for any before them.
     counted_ms = min(coverage_of(source).created_ms, (source.left_out_ms or MAX_TIMESTAMP_MS) - 1)
     oldest = replace(times[0], after_ms=min(times[0].after_ms, counted_ms))
@@ -247,10 +258,11 @@ def _span_of(omission: Omission, zone: tzinfo) -> Span:
     return period_of(Unit[omission.per.upper()], omission.at_ms, omission.utc_offset_s).span_in(zone)
 
 
-def _inherited_ms(source: Schedule, now_ms: int) -> int:
-    """Return the coming time up to which a replaced schedule has run or skipped its occurrences, or 0."""
+def _inherited_ms(source: Schedule, now_ms: int) -> tuple[int, int]:
+    """Return the coming times up to which a replaced schedule has planned, and must still skip as `restored`; or 0."""
     until_ms = max([source.watermark_ms, *(each.until_ms - 1 for each in source.served_periods)])
-    return until_ms if until_ms > now_ms else 0
+    lost_ms = source.move_state.lost_until_ms
+    return until_ms if until_ms > now_ms else 0, lost_ms if lost_ms > max(until_ms, now_ms) else 0
 
 
 def _piece(base: Timing, times: Times) -> Timing:

@@ -132,8 +132,9 @@ class ScheduleDriver:
         return attempt
 
     def restore(self, hour):
-        """Restore the current tables as generation 2 at `hour`, and plan just after it."""
-        restore(self.db, Restore(2, NOW_MS + round(hour * HOUR_MS), "olga", "the voters are gone"))
+        """Restore the current tables as the next generation at `hour`, and plan just after it."""
+        generation = queries.head(self.db).generation + 1
+        restore(self.db, Restore(generation, NOW_MS + round(hour * HOUR_MS), "olga", "the voters are gone"))
         self.live.machine.clear_caches()
         self.advance(hour + 0.01)
 

@@ -133,14 +133,14 @@ class Retiming(Struct, frozen=True, omit_defaults=True):
         source: the stored name of the schedule that the definition continues or, if it `is_replacement`, replaces.
         is_immediate: the former times stop at once.
         since_ms: the work had those times since then, although under another name.
-        backup_ms: when the history that the last restore lost began.
+        lost_ms: the spans of history that restores have lost, each from its backup until its restore.
     """
 
     source: tuple[str, str]
     is_replacement: bool = False
     is_immediate: bool = False
     since_ms: int | None = None
-    backup_ms: int = 0
+    lost_ms: tuple[tuple[int, int], ...] = ()
 
 
 class Cutover(Struct, frozen=True, omit_defaults=True):

@@ -4,16 +4,18 @@ import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
+from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Cutover
 from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.tables.recovery import restored
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.advice.ports import DiagnoseTarget
 from fencepost.runner.planning.cutovers import Decision
@@ -21,6 +23,8 @@ from fencepost.runner.planning.edited_rows import edited_row
 from fencepost.runner.planning.shift.replanning import replan
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec, changed_keys
 from fencepost.runner.workers.fleet import Fleet
+
+_MAX_SEPARATE_RESTORES: Final = 3
 
 
 class ApplyRequest(NamedTuple):
@@ -76,6 +80,16 @@ class Context:
     @property
     def db(self) -> sqlite3.Connection:
         return self.state.commit.tables
+
+    @cached_property
+    def lost_ms(self) -> tuple[tuple[int, int], ...]:
+        """The spans of history that restores have lost. Each cutover carries them, so the oldest are merged."""
+        if (latest_ms := self.commit.head.restored_ms) is None:  # a rewind lowers it, but not the time of an event
+            return ()
+        histories = restored.lost_histories(self.db)
+        spans = [((since and parse_utc_ms(since)) or 0, min(until_ms, latest_ms)) for since, until_ms in histories]
+        oldest, latest = spans[:-_MAX_SEPARATE_RESTORES], spans[-_MAX_SEPARATE_RESTORES:]
+        return ((min(oldest)[0], max(until_ms for _, until_ms in oldest)), *latest) if oldest else (*latest,)
 
     @cached_property
     def declared(self) -> Mapping[FullName, ScheduleSpec]:

@@ -59,6 +59,10 @@ _BACKUP_TIMES: Final = (
     "SELECT IFNULL(json_extract(fact, '$.generation'), 0), json_extract(fact, '$.backup_at')"
     f" FROM events INDEXED BY events_of_restores WHERE {RESTORES} ORDER BY revision"
 )
+_LOST_HISTORIES: Final = (
+    "SELECT json_extract(fact, '$.backup_at'), at_ms FROM events INDEXED BY events_of_restores"
+    f" WHERE {RESTORES} AND to_state LIKE 'generation %' ORDER BY revision"
+)
 _OLDEST_GENERATION: Final = (
     "SELECT MIN((SELECT MAX(generation) FROM attempts WHERE run_id = value)) FROM json_each(:listed)"
 )
@@ -106,6 +110,11 @@ def oldest_generation(db: sqlite3.Connection, run_ids: Sequence[str]) -> int:
     """Return the earliest generation in which one of these runs had its last attempt."""
     generation: int = db.execute(_OLDEST_GENERATION, _listed(run_ids)).fetchone()[0]
     return generation
+
+
+def lost_histories(db: sqlite3.Connection) -> list[tuple[str | None, int]]:
+    """Return the time of each restore's backup, if it is recorded, and that of the restore. The oldest comes first."""
+    return db.execute(_LOST_HISTORIES).fetchall()
 
 
 def backup_time(db: sqlite3.Connection, generation: int | None) -> str | None:

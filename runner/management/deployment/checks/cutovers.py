@@ -15,7 +15,6 @@ from fencepost.runner.calendar import BadExpression, Timing, next_occurrence, ne
 from fencepost.runner.calendar.cutover import Side, unit_in
 from fencepost.runner.calendar.due_twice import day_of
 from fencepost.runner.calendar.periods import MAX_PER_PERIOD, Unit, length_ms, per_of, period_in, unbounded, unit_of
-from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.calendar.timing import last_run_ms
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Retiming
@@ -24,7 +23,6 @@ from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_
 from fencepost.runner.checkpoint.states.repeats import is_not_idempotent
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.dependants import predecessors
-from fencepost.runner.checkpoint.tables.recovery import restored
 from fencepost.runner.checkpoint.tables.schedules import coverage
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.local_dates import period_dates
@@ -127,8 +125,8 @@ def read_changes(context: Context, spec: ScheduleSpec) -> Iterator[Change]:
     old_root, new_root = coverage.root_of(context.db, source), root_after_apply(context, spec)
     if new_root is None or _starts_afresh(source, old_root, new_root[0], now_ms):
         return
-    since_ms, backup_ms = _moved_since_ms(context, source), _backup_ms(context)
-    retiming = Retiming(source.spec.full_name, is_replacement, is_immediate, since_ms, backup_ms)
+    since_ms = _moved_since_ms(context, source)
+    retiming = Retiming(source.spec.full_name, is_replacement, is_immediate, since_ms, context.lost_ms)
     early = _last_record(context, source, (0, coverage_of(source).created_ms))
     yield Change(spec, source, old_root, new_root, retiming, is_backfilled=isinstance(early, Run))
 
@@ -147,11 +145,6 @@ def _starts_afresh(source: Schedule, old_root: Schedule, new_root: ScheduleSpec,
     margin_ms = 0 if old_root.spec.timezone == new_root.timezone else _MAX_ZONE_DIFFERENCE_MS
     margin_ms += MAX_MOVE_MS if old_root.spec.shift or new_root.shift else 0
     return counts_from_apply(new_root.trigger) or now_ms - source.deleted_ms > length_ms(unit) + margin_ms
-
-
-def _backup_ms(context: Context) -> int:
-    backup_at = None if context.commit.head.restored_ms is None else restored.backup_time(context.db, None)
-    return (backup_at and parse_utc_ms(backup_at)) or 0
 
 
 def _moved_since_ms(context: Context, row: Schedule) -> int | None:
@@ -187,7 +180,8 @@ def check_change(context: Context, change: Change) -> Verdict:
             return _check_without_cutover(context, change)
         decision = decide(change.source, change.new_root[1], spec, retiming, context.commit.head)
         if retiming.is_immediate:
-            return _check_without_cutover(context, change)._replace(decision=decision)
+            after_ms = 0 if decision is None else max(decision.cutover.splice.after_ms, decision.cutover.lost_until_ms)
+            return _check_without_cutover(context, change, after_ms)._replace(decision=decision)
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return Verdict()
     findings = []
@@ -200,8 +194,8 @@ def check_change(context: Context, change: Change) -> Verdict:
     return Verdict(findings, decision)
 
 
-def _check_without_cutover(context: Context, change: Change) -> Verdict:
-    """Check a change that takes effect at once."""
+def _check_without_cutover(context: Context, change: Change, after_ms: int = 0) -> Verdict:
+    """Check a change that takes effect at once. No new time up to `after_ms` runs."""
     spec, head = change.spec, context.commit.head
     root_spec, root_row = change.new_root
     root_source = context.plan.replaced.get(root_spec.full_name) or root_row
@@ -213,22 +207,21 @@ def _check_without_cutover(context: Context, change: Change) -> Verdict:
         successor = replace(successor, former_times=None)
     past_ms = listed_past_times(root_spec, root_row, head)
     found = compare_rows(change.old_root, successor, head.now_ms, change.retiming, past_ms)
-    return Verdict() if found is None else _judge_switch(change, successor, found, past_ms, head)
+    if found is None:
+        return Verdict()
+    after_ms = max(after_ms, successor.watermark_ms, 0 if spec.is_delivery else successor.move_state.lost_until_ms)
+    if change.retiming.is_immediate:
+        present_ms = min(past_ms, default=head.now_ms + 1) - 1
+        return _doubt_repeats(change, found, list(_warn_of_effects(change, found, present_ms, after_ms)), head.now_ms)
+    return _judge_switch(change, successor, found, past_ms, head)
 
 
 def _judge_switch(
     change: Change, successor: Schedule, found: Comparison, past_ms: Sequence[int], head: Head
 ) -> Verdict:
-    """Warn of what an immediate change does, and refuse any other that would need to wait."""
+    """Refuse a change that would need to wait."""
     spec = change.spec
-    dropped = list(_dropped_by_start(change, found))
-    if change.retiming.is_immediate:
-        effects = list(_warn_of_effects(change, found, min(past_ms, default=head.now_ms + 1) - 1))
-        effects += (
-            Finding(Code.IMMEDIATE_GAP, spec.qualified_name, _period_facts(found.new, each)) for each in dropped
-        )
-        return _doubt_repeats(change, found, effects, head.now_ms)
-    if dropped:
+    if dropped := list(_dropped_by_start(change, found)):
         after_ms = max(dropped[-1], found.old.last_until((successor.spec.start_ms or 0) - 1) or 0)
         return Verdict([Finding(Code.UPSTREAM_MUST_WAIT, spec.qualified_name, {"after": format_timestamp(after_ms)})])
     are_frequent = [unit_in(each) is Unit.MINUTE for each in (found.old.recurring, found.new.recurring) if each]
@@ -239,7 +232,7 @@ def _judge_switch(
     facts = {"version": str(Feature.CUTOVERS.since)}
     at_ms = first_time_without_wait_ms(change.old_root, successor, found, head.now_ms)
     # To wait for a former run would repeat one that a restore has lost.
-    if at_ms is not None and not found.lost_until_ms(change.retiming.backup_ms, head.restored_ms):
+    if at_ms is not None and not found.lost_until_ms(change.retiming.lost_ms):
         facts["after"] = format_timestamp(at_ms)
     code = Code.UPSTREAM_MUST_WAIT if change.concerns_after else Code.CUTOVER_NEEDS_UPGRADE
     return Verdict([Finding(code, spec.qualified_name, facts)])
@@ -259,14 +252,18 @@ def _dropped_by_start(change: Change, found: Comparison) -> Iterator[int]:
         yield from (first_ms, found.new.last_until(start_ms - 1) or first_ms)
 
 
-def _warn_of_effects(change: Change, found: Comparison, after_ms: int) -> Iterator[Finding]:
-    """Name the periods that a change repeats or leaves out because it does not wait."""
+def _warn_of_effects(change: Change, found: Comparison, after_ms: int, decided_ms: int) -> Iterator[Finding]:
+    """Name the periods that a change repeats or leaves out because it does not wait.
+
+    Args:
+        decided_ms: no new time up to here runs. It is in the future after an early run, or a skip for a restore.
+    """
     spec, row = change.spec, change.old_root
     former_ms, withheld_ms, _ = found.boundary
     # The former times before one that a wrong clock has run count as passed, but are still to come.
     has_run_early = any(last_ms > after_ms for _, last_ms in row.early_spans_ms)
     passed_ms = max(after_ms, row.watermark_ms) if has_run_early else found.old.passed_ms
-    gained = _periods_between(row, found.new, max(after_ms, (spec.start_ms or 0) - 1), withheld_ms or 0)
+    gained = _periods_between(row, found.new, max(after_ms, decided_ms, (spec.start_ms or 0) - 1), withheld_ms or 0)
     lost = _periods_between(row, found.old, passed_ms, former_ms or 0)
     # Under `shift`, a period can lose its run to a new time that has passed. That one is no further run.
     repeat = Code.IMMEDIATE_UNDER_ONCE if spec.once else Code.IMMEDIATE_REPEAT
@@ -274,6 +271,8 @@ def _warn_of_effects(change: Change, found: Comparison, after_ms: int) -> Iterat
         compared = islice(periods.items(), MAX_PER_PERIOD // 2)  # `others` may stop short of the later ones
         for facts in islice((facts for period, facts in compared if period not in others), _MAX_NAMED):
             yield Finding(code, spec.qualified_name, facts)
+    for at_ms in _dropped_by_start(change, found):
+        yield Finding(Code.IMMEDIATE_GAP, spec.qualified_name, _period_facts(found.new, at_ms))
 
 
 def _doubt_repeats(change: Change, found: Comparison, effects: Sequence[Finding], now_ms: int) -> Verdict:

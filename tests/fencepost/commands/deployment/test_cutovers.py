@@ -246,6 +246,38 @@ def test_a_former_time_is_skipped_if_the_new_one_may_have_run_in_lost_history(si
     assert finish(site) == ([6, 52], ["restored"])
 
 
+@pytest.mark.parametrize("further", [1, 9])
+def test_a_further_restore_does_not_hide_the_history_that_the_first_has_lost(site, further):
+    site.restore(28.5)
+    for number in range(further):
+        site.restore(29 + number / 10)
+    site.deploy(file=[daily(4)])
+    assert finish(site) == ([6, 52], ["restored"])
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+@pytest.mark.parametrize("name", ["tick", "tock"], ids=["edit", "replacement"])
+@pytest.mark.parametrize("options", ["", "--immediately"])
+def test_a_further_edit_neither_runs_nor_promises_a_time_before_the_skipped_one(site, options, name, is_recorded):
+    site.restore(28.5)
+    site.deploy(file=[daily(4)])
+    if is_recorded:
+        site.advance(28.6)
+    assert at(29) not in site.deploy(file=[daily(5, name)], options=f"--prune --yes {options}")
+    launched, reasons = finish(site, 53)
+    assert (launched, set(reasons)) == ([6, 53], {"restored"})
+
+
+def test_a_new_time_between_two_lost_histories_has_not_run(site):
+    site.restore(27)
+    site.advance(28.5)
+    site.cli("disable demo/tick")  # the backup is as old as its last change
+    site.cli("enable demo/tick")
+    site.restore(29)
+    site.deploy(file=[daily(4)])
+    assert finish(site) == ([6, 30, 52], [])
+
+
 @pytest.mark.parametrize(("edited", "result"), [(49, ([6, 30, 73], ["restored"])), (25, ([6, 33, 57, 73], []))])
 def test_a_former_time_is_skipped_if_a_lost_edit_may_have_brought_back_an_earlier_one(site, edited, result):
     for hour in (25, 30, 33, 49):
