@@ -15,6 +15,7 @@ _NEXT_RUNS = re.compile(rf"next runs at ({_TIME})(?: \(.*?\))?(?: and at ({_TIME
 _PERIOD = r"(week of )?(\d{4}-\d\d)(-\d\d)?"
 _REPEAT = re.compile(rf"{_PERIOD} gets a further run at ({_TIME})")
 _GAP = re.compile(rf"{_PERIOD} loses its run at ({_TIME})")
+_SKIPPED = re.compile(rf"former times up to ({_TIME}) are skipped")
 _TIME_TO_APPLY = re.compile(rf"apply it just after ({_TIME})")
 
 
@@ -26,11 +27,16 @@ class NamedPeriod(NamedTuple):
 
 
 class Announcement(NamedTuple):
-    """The next runs that an apply printed, and the periods that it said it repeats and leaves out."""
+    """The next runs that an apply printed, and the periods that it said it repeats and leaves out.
+
+    Attributes:
+        skipped: the last former time that it skips because of a restore.
+    """
 
     runs: tuple[datetime, ...]
     repeats: tuple[NamedPeriod, ...]
     gaps: tuple[NamedPeriod, ...]
+    skipped: datetime | None
 
 
 def query(*, is_immediate):
@@ -46,7 +52,8 @@ def read(reply, prefix=""):
     text = f"{notes}\n{warnings}"
     runs = found.groups() if (found := _NEXT_RUNS.search(notes)) else ()
     repeats, gaps = (tuple(_named_period(*each) for each in pattern.findall(text)) for pattern in (_REPEAT, _GAP))
-    return Announcement(tuple(map(datetime.fromisoformat, filter(None, runs))), repeats, gaps)
+    skipped = max(map(datetime.fromisoformat, _SKIPPED.findall(warnings)), default=None)
+    return Announcement(tuple(map(datetime.fromisoformat, filter(None, runs))), repeats, gaps, skipped)
 
 
 def _named_period(week, month, day, at):

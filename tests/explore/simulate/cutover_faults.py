@@ -35,11 +35,20 @@ def refuse_no_dropped_run(patch):
 def doubt_every_former_time(patch):
     """Skip a former time after any restore, as if the new one had fallen in lost history."""
 
-    def lost_until_ms(found, _backup_ms, restored_ms):
+    def lost_until_ms(found, lost_ms):
         former_ms = found.boundary.former_ms or 0
-        return former_ms if restored_ms and former_ms > found.old.passed_ms else 0
+        return former_ms if lost_ms and former_ms > found.old.passed_ms else 0
 
     patch.setattr(cutovers.Comparison, "lost_until_ms", lost_until_ms)
+
+
+def wait_beyond_a_skipped_time(patch):
+    decided = cutovers._decided_times_ms
+
+    def later(row, now_ms):
+        return (*decided(row, now_ms), row.move_state.lost_until_ms + 2 * 86_400_000)
+
+    patch.setattr(cutovers, "_decided_times_ms", later)
 
 
 def count_omitted_times(patch):

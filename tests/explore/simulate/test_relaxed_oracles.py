@@ -22,6 +22,7 @@ from fencepost.runner.management.deployment.checks import later_starts, shifted_
 from fencepost.runner.owner import moved_edits
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.shift import moves, replanning
+from tests.explore.simulate.careless.plans import careless_plan
 from tests.explore.simulate.chains.plans import STEP_S
 from tests.explore.simulate.cutover_faults import (
     always_wait,
@@ -30,6 +31,7 @@ from tests.explore.simulate.cutover_faults import (
     never_wait,
     print_later_runs,
     refuse_no_dropped_run,
+    wait_beyond_a_skipped_time,
 )
 from tests.explore.simulate.dates.plans import date_plan
 from tests.explore.simulate.operations import cluster
@@ -156,6 +158,12 @@ def catch_up_nothing(patch):
 
 def hourly_plan(*traits, steps=()):
     return retiming_plan([("define", 5, {key: key in traits for key in SHAPE_ODDS}), *steps])
+
+
+def careless(rhythm, day, per, *steps):
+    """Like `daily`, for another rhythm. Each step begins with its hour of the plan."""
+    times, _, shape = daily().actions[0].args
+    return careless_plan([(0, "define", times | {"rhythm": rhythm, "day": day}, per, shape), *steps])
 
 
 def chain_plan(*steps):
@@ -385,6 +393,21 @@ CASES = {
     "day whose former time a replaced edit brings back": (
         daily((30, "edit", {"hour": 17}), (31, "edit", {"hour": 5}), (32, "outage", 12)),
         leave_no_skip_outstanding,
+        "is not paid",
+    ),
+    "day whose former time returns, and falls in a pause": (
+        daily((30, "edit", {"hour": 17}), (31, "edit", {"hour": 5}), (32, "pause", "payment"), (34, "resume", False)),
+        never_wait,
+        "is not paid",
+    ),
+    "day after a former time that a restore has skipped": (
+        careless("week", 5, "day", (10, "lose_history", 30), (41, "edit", {"day": 2}), (42, "edit", {"rhythm": "day"})),
+        wait_beyond_a_skipped_time,
+        "is not paid",
+    ),
+    "month after one whose week had a run under `once`": (
+        careless("month", 28, "week", (8 * 24, "edit", {"day": 2}), (41 * 24, "edit", {"day": 1})),
+        never_wait,
         "is not paid",
     ),
     "week of an interval that a start removes": (

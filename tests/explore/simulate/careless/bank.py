@@ -124,6 +124,7 @@ class Bank:
         self.next_runs = NextRuns(now, report, self.counts)
         self._missed = []  # the dues that nobody is owed, such as those of deleted accounts
         self._printed = set()  # the local times of the next runs that applies printed
+        self._skipped_until = now()  # a former time that a restore skips has passed, so no new time precedes it
         self._first_printed = now()  # by the latest apply that printed any; the cutover withholds earlier new times
         self._repeats = set()  # the dates whose periods `--immediately` said that it repeats
         self._named = {}  # by run ID, the `per` and a date of the period that its trigger named
@@ -265,15 +266,26 @@ class Bank:
             self._known_until[account], self._last_terms[account] = self._now(), terms
             self._per_by_name[name] = terms.per
 
-    def announced(self, runs):
-        """Record the next runs that an apply printed. No other time may launch before them."""
+    def announced(self, runs, skipped):
+        """Record the next runs that an apply printed, and the former time that it skips. No other may launch sooner."""
+        self._skipped_until = skipped or self._skipped_until
         self.next_runs.withdraw()
         self.next_runs.announced(runs)
         if runs:  # a `start` can be removed without a new announcement
             self._first_printed = self._now() if self._history[-1][1].timetable.start else runs[0]
         for at in runs:
-            files = (terms.timetable.between(at - timedelta(seconds=1), at) for _, terms in reversed(self._history))
-            self._printed.update(next(filter(None, files), ()))
+            for _, terms in reversed(self._history):
+                if times := terms.timetable.between(at - timedelta(seconds=1), at):
+                    self._printed.update(times)
+                    self._bring_back(terms.timetable, times)
+                    break
+
+    def _bring_back(self, timetable, times):
+        """Record a printed time of an earlier file. A pause or a deletion that stops it excuses its period."""
+        latest = self._history[-1][1]
+        for account in self._live if timetable != latest.timetable else ():
+            if not any(each.account == account and each.local in times for each in self._dues):
+                self._dues += _dues_of(account, timetable, latest.unit, times, is_displaced=True, is_waived=True)
 
     def immediately(self, repeats, gaps):
         """Record the periods that `--immediately` said that it repeats and leaves out. `once` still holds."""
@@ -383,7 +395,8 @@ class Bank:
     def _add_dues(self):
         for account, since in self._known_until.items():
             terms = self._last_terms[account]
-            self._dues += _dues_of(account, terms.timetable, terms.unit, terms.timetable.between(since, self._now()))
+            for due in _dues_of(account, terms.timetable, terms.unit, terms.timetable.between(since, self._now())):
+                self._dues.append(replace(due, is_waived=due.local < self._skipped_until))
             # The skips of a `start` may use up the limit, and a deletion or a pause excuses its times too.
             is_stopped = account in self._deleted_at or account in self._paused
             if terms.timetable.start is not None and (terms.max_runs is not None or is_stopped):

@@ -93,7 +93,7 @@ class CarelessScenario(NamedPeriods, CommandLineScenario):
             self._has_deleted = False
             self.oracle.deployed(release.terms, release.names, is_same_work=is_same_work)
             announcement = announcements.read(outcome.value)
-            self.oracle.announced(announcement.runs)
+            self.oracle.announced(announcement.runs, announcement.skipped)
             if is_immediate:
                 self.oracle.immediately(announcement.repeats, announcement.gaps)
             if self._was_paused and not self._is_paused:  # a schedule that was pruned in a pause returns paused
