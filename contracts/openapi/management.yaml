@@ -326,8 +326,8 @@ paths:
       - name: only
         in: query
         required: false
-        description: 'Only paused schedules, or only unhealthy ones: failed, missed, overdue or with an Unknown
-          run.'
+        description: 'Only paused schedules, or only unhealthy ones: failed, missed, overdue, stalled or with an
+          Unknown run.'
         schema:
           enum:
           - disabled

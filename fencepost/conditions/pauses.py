@@ -18,7 +18,7 @@ catalog: Final = Catalog()
     "warning",
     subject="schedule",
     cause="A schedule has been paused for over a day, without an end time. The pause stops required work, or the schedule"
-    " sets `expect` to require regular successes. Work that does not declare `required` pages once, after a missed time.",
+    " sets `expect` to require regular successes. Work that is required only by default pages once, after a missed time.",
     next_step="Resume with `fencepost enable NS/NAME`, or set an end with `fencepost disable NS/NAME --until TIME`.",
     notify_after_s=SOON_S,
 )
@@ -37,7 +37,7 @@ def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
     "paused_schedules",
     "info",
     subject="schedule",
-    cause="A schedule that stops no required work and has no `expect` has been paused for over a day, without an end time.",
+    cause="A schedule has been paused for over a day, without an end time, and `pause_overdue` does not apply to it.",
     next_step="Resume with `fencepost enable NS/NAME`.",
     notify_after_s=None,
 )

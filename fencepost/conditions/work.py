@@ -239,8 +239,8 @@ def _notification(status: StatusForm) -> Iterator[Finding]:
     "quota",
     "warning",
     subject="`jobs`, `job_bytes`, `definitions` or `definition_bytes`",
-    cause=f"A namespace has used {QUOTA_WARNING:.0%} of its quota of one-off jobs or of definitions, such as schedules. At"
-    " 100%, the credentials that are limited to that namespace can add no more.",
+    cause=f"A namespace has used {QUOTA_WARNING:.0%} of its quota of one-off jobs or of definitions, such as schedules."
+    " Only a namespace that has credentials limited to it is checked. At 100%, those credentials can add no more.",
     next_step=f"For jobs, raise `[job_quota]` on the voters; otherwise delete definitions. See {cite('docs/reference/http-api.md')}.",
     notify_after_s=SOON_S,
 )

@@ -61,7 +61,7 @@ class SchedulesQuery(Struct, kw_only=True):
     Attributes:
         schedule: NAMESPACE/NAME: only this schedule.
         match: Substring of NAMESPACE/NAME.
-        only: Only paused schedules, or only unhealthy ones: failed, missed, overdue or with an Unknown run.
+        only: Only paused schedules, or only unhealthy ones: failed, missed, overdue, stalled or with an Unknown run.
         recent: Include the states of this many of each schedule's latest occurrences.
     """
 

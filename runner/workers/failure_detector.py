@@ -1,4 +1,4 @@
-"""Decides which open attempts to fence or declare lost (runner/FAILOVER.md, Worker failure)."""
+"""Decides which open attempts to fence or declare lost (runner/DESIGN.md, Workers)."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
