@@ -10,6 +10,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.facts import Fact
 from fencepost.models.rerun.verdicts import Assessment
 from fencepost.runner.calendar import timing
+from fencepost.runner.checkpoint.apply.dependants import dependent_runs
 from fencepost.runner.checkpoint.apply.outstanding import outstanding_marks
 from fencepost.runner.checkpoint.apply.rerun import recheck
 from fencepost.runner.checkpoint.apply.runs.write_run import run_with_history
@@ -154,6 +155,10 @@ def record_no_omission(patch):
 
 def catch_up_nothing(patch):
     patch.setattr(due_schedules, "catch_up_at", lambda row, *_: structs.replace(row.spec.catch_up, policy="none"))
+
+
+def skip_every_dependant_for_an_earlier_definition(patch):
+    patch.setattr(dependent_runs, "is_surplus", lambda *_: True)
 
 
 def hourly_plan(*traits, steps=()):
@@ -405,10 +410,34 @@ CASES = {
         wait_beyond_a_skipped_time,
         "is not paid",
     ),
+    "run after that of a named period, which waited through an edit": (
+        daily((10, "occupy_worker", 1), (10, "trigger_period", "payment", None), (10, "edit", {"hour": 17})),
+        lambda patch: print_later_runs(patch, days=7),
+        "did not print",
+    ),
     "month after one whose week had a run under `once`": (
         careless("month", 28, "week", (8 * 24, "edit", {"day": 2}), (41 * 24, "edit", {"day": 1})),
         never_wait,
         "is not paid",
+    ),
+    "day that a start removes once `max_runs` is gone": (
+        daily(
+            (10, "edit", {"hour": 5, "start_in_hours": 60, "further_runs": 1}),
+            (55, "edit", {}),
+            (75, "edit", {"start_in_hours": 12}),
+        ),
+        record_no_omission,
+        "is not paid",
+    ),
+    "dependant after the run that it returned too late for": (
+        daily(
+            (8, "end_next", "payment", "slow"),
+            (10, "delete", "receipt"),
+            (11, "edit", {"rename": ["receipt", "pruned"]}),
+            traits=["has_receipt"],
+        ),
+        skip_every_dependant_for_an_earlier_definition,
+        "has made work outstanding",
     ),
     "week of an interval that a start removes": (
         saved_plan("new_interval_replaces_a_time_that_start_removed"),
