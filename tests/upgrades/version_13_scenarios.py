@@ -3,12 +3,16 @@
 Release 0.12.0 runs them too, so they use only what it had.
 """
 
+from datetime import date
+
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review
+from fencepost.runner.checkpoint.ops.resolution_ops import ResolvePeriod
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Omitted, Review, SkipReplaced
 from fencepost.runner.schedule_spec import Every, Missed, Omission
 from fencepost.worker.protocol import Accept, TaskTarget, WebhookTarget
 from tests.support.checkpoint import owned_checkpoint, spec, webhook_checkpoint
 from tests.support.jobs import submit
+from tests.support.once import Payout, at
 from tests.upgrades.scenario_steps import launch, pending_run, switch
 
 
@@ -81,7 +85,21 @@ def clock_is_rewound_behind_an_omission():
     driver.do(RewindClock(driver.operation(), 5_000))
 
 
+def zone_changes_after_a_coming_day_is_resolved():
+    payout, due_ms = Payout.declared(), at(2, 6)
+    payout.now_ms = at(1, 12)
+    period = {"day": date(2026, 1, 2), "coming_ms": due_ms, "replaces_ms": due_ms}
+    revision = payout.row.definition_revision
+    payout.do(ResolvePeriod(payout.operation(), "demo", "tick", "done", due_ms, due_ms, revision, **period))
+    payout.now_ms = at(1, 13)
+    payout.edit(timezone="Pacific/Honolulu")
+    switch(payout)
+    payout.now_ms = at(5)
+    payout.do(SkipReplaced(1))
+
+
 SCENARIOS = {
+    zone_changes_after_a_coming_day_is_resolved: [()],
     clock_is_rewound_behind_an_omission: [()],
     clock_is_rewound_twice: [()],
     task_returns_before_its_thread_ends: [()],

@@ -255,6 +255,8 @@ class Feature(Enum):
     """A change of times keeps the former ones until its cutover, and is refused if another edit has outdated that."""
     REPEATED_REWINDS = 13
     """A clock rewind leaves the records of an earlier one's spans alone, and begins no span at them or at an omission."""
+    REPLACED_IN_FORMER_ZONE = 13
+    """An occurrence whose period was done ahead gets its skip even if a new zone gives its time another date."""
     GROUPS = 13
     """Work can name a group, a pool can have a rate and limits per group, and the permits under a rate are stored."""
     DAILY_PAGES = 13

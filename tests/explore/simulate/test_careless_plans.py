@@ -184,6 +184,14 @@ def test_a_pause_does_not_excuse_the_dependant_of_an_early_trigger(step):
     assert counts_of(daily(*steps, traits=["has_receipt"]))["due periods: outstanding"] == 1
 
 
+@pytest.mark.parametrize("early", [("trigger_period", "payment", None), ("lose_early_payment",)], ids=lambda it: it[0])
+@pytest.mark.parametrize("zones", [{13: "Pacific/Honolulu"}, {13: "Asia/Kolkata", 38: "Pacific/Honolulu"}], ids=len)
+def test_a_pause_does_not_excuse_that_dependant_in_a_zone_that_gives_its_time_another_date(early, zones):
+    edits = ((at, "edit", {"zone": zone}) for at, zone in zones.items())
+    plan = daily((12, *early), (12, "pause", "payment"), *edits, (44, "resume", False), traits=["has_receipt"])
+    assert counts_of(plan)["due periods: outstanding"] == len(zones)  # the day is due in each
+
+
 @pytest.mark.parametrize("edit", [{"version": 2}, {"version": 2, "rename": ["payment", "pruned"]}])
 def test_a_pause_does_not_excuse_that_dependant_after_an_edit_of_the_work_and_the_removal_of_once(edit):
     edits = (8, "edit", edit), (8, "edit", {"removes_once": True})

@@ -6,6 +6,7 @@ except at the end of a DST gap at midnight, where the permit corrects it.
 """
 
 from bisect import bisect_right
+from collections.abc import Iterator
 from datetime import date
 from functools import lru_cache
 from typing import NamedTuple
@@ -77,6 +78,15 @@ def offset_of_left_out_s(commit: Commit, schedule: Schedule, skip: SkipRange) ->
         return None
     offset_s, is_pinned = _offset_in_zone(period.timezone, _offsets_of(schedule, period), skip.first_ms)
     return offset_s if is_pinned else None
+
+
+def offsets_since_s(root: Schedule, since_ms: int, at_ms: int) -> Iterator[int]:
+    """Yield the stored UTC offset of a time in each zone that a schedule has had since another, oldest first."""
+    for period in (*former_periods(root), current_period(root, None, MAX_TIMESTAMP_MS)):
+        if period.until_ms >= since_ms and period.timezone is not None:
+            offset_s, is_pinned = _offset_in_zone(period.timezone, _offsets_of(root, period), at_ms)
+            if is_pinned:
+                yield offset_s
 
 
 def is_pin_of(zone: str, offsets: str | None) -> bool:

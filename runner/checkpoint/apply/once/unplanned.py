@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.dependants.inherited_skips import record_for_required
 from fencepost.runner.checkpoint.apply.once import holders, skips
-from fencepost.runner.checkpoint.apply.once.local_days import day_at
+from fencepost.runner.checkpoint.apply.once.local_days import day_at, offsets_since_s
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipReplaced
@@ -58,8 +58,7 @@ def _skip_if_passed(commit: Commit, schedule: Schedule, holder: PeriodRecord) ->
     is_retimed = holder.at_ms <= retimed_ms < holder.replaces_ms
     stands_in = is_retimed and _was_triggered_within(commit, schedule, holder)
     at_ms = holder.at_ms // 1_000 * 1_000 if stands_in else holder.replaces_ms
-    # After a change of zone, that time may have either of two dates. The run's own offset gives the one that it paid.
-    utc_offset_s = _utc_offset_of(commit, holder) if day_at(commit, schedule, at_ms).is_guess else None
+    utc_offset_s = _paid_offset_s(commit, schedule, root, holder, at_ms)
     if not _is_unrecorded_period(commit, schedule, holder, at_ms, utc_offset_s):
         return True
     passed_ms = root.watermark_ms if root.enabled else commit.now_ms
@@ -94,10 +93,17 @@ def _was_triggered_within(commit: Commit, schedule: Schedule, holder: PeriodReco
     return _period_of(commit, schedule, holder).includes(day_at(commit, schedule, holder.at_ms, is_manual=True).day)
 
 
-def _utc_offset_of(commit: Commit, holder: PeriodRecord) -> int | None:
-    """Return the UTC offset that the holder's job received; None if its run has been pruned."""
-    run = None if holder.run_id is None else commit.cache.run(holder.run_id)
-    return None if run is None else run.utc_offset_s
+def _paid_offset_s(commit: Commit, schedule: Schedule, root: Schedule, holder: PeriodRecord, at_ms: int) -> int | None:
+    """Return the UTC offset that gives a time the date that was paid, if a change of zone may have given it another."""
+    day, is_guess = day_at(commit, schedule, at_ms)
+    run = commit.cache.run(holder.run_id) if is_guess and holder.run_id is not None else None
+    if run is not None and run.utc_offset_s is not None:
+        return run.utc_offset_s
+    if not commit.has(Feature.REPLACED_IN_FORMER_ZONE):
+        return None
+    period = _period_of(commit, schedule, holder)
+    offsets_s = offsets_since_s(root, holder.at_ms, at_ms) if is_guess or not period.includes(day) else ()
+    return next((each for each in offsets_s if period.includes(local_date(at_ms, each))), None)
 
 
 def _is_unrecorded_period(

@@ -111,7 +111,7 @@ class Bank:
         forced: those of the runs that were forced to make up for a failure.
         made_up: those of the failures whose period a forced run has paid since.
         is_plain: the schedules have no `once`, and `Terms.per` is the period of their trigger.
-        lost: the IDs of the manual runs that a restore has lost.
+        printed: the local times of the coming runs that applies printed, and of those whose periods were named.
         next_runs: is told of each launch.
     """
 
@@ -119,11 +119,10 @@ class Bank:
         self.counts, self._now, self._report = Counter(), now, report
         self.guarded, self.required, self.tests = set(), set(), set()
         self.triggers, self.forced, self.made_up = {}, set(), set()
-        self.is_plain, self.lost = False, set()
+        self.is_plain, self.printed = False, set()
         self._launches, self._dues, self._closed = [], [], []
         self.next_runs = NextRuns(now, report, self.counts)
         self._missed = []  # the dues that nobody is owed, such as those of deleted accounts
-        self._printed = set()  # the local times of the next runs that applies printed
         self._skipped_until = now()  # a former time that a restore skips has passed, so no new time precedes it
         self._first_printed = now()  # by the latest apply that printed any; the cutover withholds earlier new times
         self._repeats = set()  # the dates whose periods `--immediately` said that it repeats
@@ -276,7 +275,7 @@ class Bank:
         for at in runs:
             for _, terms in reversed(self._history):
                 if times := terms.timetable.between(at - timedelta(seconds=1), at):
-                    self._printed.update(times)
+                    self.printed.update(times)
                     self._bring_back(terms.timetable, times)
                     break
 
@@ -411,8 +410,8 @@ class Bank:
         dues = [] if item.is_manual else [each for each in self._dues if each.account == item.account]
         # An omitted time moves by a second if the new trigger has it too.
         margin = timedelta(seconds=1)
-        # The replacement of an edit brings back a time that was never a due.
-        times = [*(each.local for each in dues), *(self._printed if dues else ())]
+        # The replacement of an edit brings back a time that was never a due, and a named period keeps its own.
+        times = [*(each.local for each in dues), *(self.printed if dues else ())]
         if days := {each.date() for each in times if item.first - margin <= each <= item.last + margin}:
             return days
         # A manual run has the zone of its time. A backfill of a time that was never due has that of any later one.
@@ -498,9 +497,7 @@ class Bank:
         """A pause excuses a dependant only because its upstream's work is not done. Under `once`, a trigger does it."""
         manual = (each for each in self._launches if each.is_manual and each.has_succeeded and not each.is_test)
         upstream = (each for each in manual if each.account == due.paused_upstream and each.per == due.per)
-        followed = (
-            each for each in upstream if due.account not in each.deleted_accounts and each.run_id not in self.lost
-        )
+        followed = (each for each in upstream if due.account not in each.deleted_accounts)
         return not due.is_displaced and any(due.includes(each.day) for each in followed)
 
     def _is_covered(self, due, items):

@@ -27,6 +27,7 @@ class NamedPeriods:
         if days_ago is None:
             coming = next(terms.timetable.after(self._now()))
             self._named_ahead += (coming,)
+            self.oracle.printed.add(coming)
             return terms.per, coming.date()
         return terms.per, self._now().astimezone(ZoneInfo(terms.timetable.zone)).date() - timedelta(days=days_ago)
 
@@ -68,7 +69,6 @@ class NamedPeriods:
         if run_id is None or any(await self._unfinished_runs()):
             return
         await self._restore(image, freeze=True)
-        self.oracle.lost.add(run_id)
         if self.oracle.has_launched(run_id):
             if not await self._resolve_period("payment", *named, is_done=True):
                 self.report("a payment that a restore lost cannot be recorded")
