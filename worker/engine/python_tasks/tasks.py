@@ -27,7 +27,7 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.python_tasks import django_caches, stuck_code
 from fencepost.worker.engine.python_tasks.escaping import escape, one_line
 from fencepost.worker.engine.python_tasks.loop_watchdog import LoopWatchdog, Stall
-from fencepost.worker.engine.python_tasks.loops import call_on
+from fencepost.worker.engine.python_tasks.loops import LoopBridge, call_on
 from fencepost.worker.engine.python_tasks.running_calls import RunningCalls
 from fencepost.worker.engine.python_tasks.signature import Signature
 from fencepost.worker.engine.python_tasks.task_attempt import (
@@ -109,6 +109,7 @@ class TaskEngine:
         self.calls = RunningCalls[Call](clock)
         self._loop = asyncio.get_running_loop()
         self.task_loop = task_loop or self._loop
+        self._bridge = LoopBridge(self.task_loop)
         self.withhold_tasks: Callable[[BlockedLoop | None], None] = lambda _loop: None
         self._is_blocked = False
         self._watchdog = LoopWatchdog(self.task_loop, self.calls, self._report_stall)
@@ -151,7 +152,7 @@ class TaskEngine:
             self._clock,
             Tracker(task.package, exits),
             receipt=self.receipt_in_advance(claim),
-            task_loop=self.task_loop if task.is_async else None,
+            bridge=self._bridge if task.is_async else None,
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
             note=dropped,
@@ -256,7 +257,7 @@ class Call:
         tracker: Tracker,
         *,
         receipt: Receipt,
-        task_loop: asyncio.AbstractEventLoop | None,
+        bridge: LoopBridge | None,
         timeout_s: float | None,
         expires_at_s: float,
         note: str = "",
@@ -265,7 +266,7 @@ class Call:
         """Prepare the call. `observe` starts it; it is in `calls` while any part of it runs.
 
         Args:
-            task_loop: runs an `async def`; None for a blocking function.
+            bridge: leads to the loop that runs an `async def`; None for a blocking function.
             note: added to the outcome's evidence.
         """
         self.key = run.id, run.attempt
@@ -283,8 +284,8 @@ class Call:
         self._calls = calls
         self._clock = clock
         self._tracker = tracker
-        self._task_loop = task_loop
-        self._gate = Future[None]()  # either the body of an `async def` sets it running, or `_withdraw` cancels it
+        self._bridge = bridge
+        self._gate: Future[None] = Future()  # the body of an `async def` sets it running, or `_withdraw` cancels it
         self._why_not_called = _NOT_CALLED
         self._start_delay_s = 0.0
         self._timeout_s = timeout_s
@@ -347,9 +348,9 @@ class Call:
             self._timer = self._loop.call_later(self._timeout_s, self._time_out)
         context = contextvars.copy_context()
         context.run(CURRENT_TRACKER.set, self._tracker)
-        if self._task_loop is not None:
+        if self._bridge is not None:
             self._calls.add(self)
-            call_on(self._task_loop, self._start_body, context, self._clock.mono_s())
+            self._bridge.to_tasks(self._start_body, context, self._clock.mono_s())
         else:
             body = self._labelled(Call._run_blocking)
             thread = threading.Thread(target=context.run, args=(body,), name=self._run.id, daemon=True)
@@ -372,13 +373,13 @@ class Call:
 
     def _withdraw(self) -> bool:
         """Finish an `async def` as not called, unless it has begun. Return whether it is withdrawn."""
-        if self._task_loop is not None and not self._gate.cancelled() and self._gate.cancel():
+        if self._bridge is not None and not self._gate.cancelled() and self._gate.cancel():
             self._finish_when_idle(None, self._cause)
         return self._gate.cancelled()
 
     def allow_for(self, stall: Stall) -> None:
         """Withdraw the call if it waits for the blocked loop. If it cannot stop because of another, give it more time."""
-        if self._task_loop is not None and not self._gate.running():
+        if self._bridge is not None and not self._gate.running():
             self._why_not_called = _LOOP_BLOCKED
         if self._withdraw() or self._cause is None:
             return
@@ -444,11 +445,11 @@ class Call:
         self._is_interrupted = True
         if self._cause is None:
             self._record_stop(cause)
-        if self._task_loop is None or not self._is_started:
+        if self._bridge is None or not self._is_started:
             cancel_blocking(self._run, self._tracker)
         elif not self._withdraw():
             self._tracker.add_descendants()  # there may be more since a shutdown was announced
-            call_on(self._task_loop, self._cancel_body)
+            call_on(self._bridge.tasks, self._cancel_body)
 
     def _cancel_body(self) -> None:
         if self._body is not None:
@@ -483,7 +484,8 @@ class Call:
         result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
         if self._body is not None:
             self._body.remove_done_callback(self._on_body_aborted)
-        call_on(self._loop, self._finish_when_idle, result, self._cause)
+        assert self._bridge is not None, "it is an `async def`"
+        self._bridge.to_worker(self._finish_when_idle, result, self._cause)
 
     def _on_body_aborted(self, body: asyncio.Task[None]) -> None:
         """Finish a call whose asyncio task never began, or got a signal handler's exception outside the function."""
