@@ -204,7 +204,7 @@ def _open_error_advice(fault: Exception, data_dir: Path) -> str:
 
 def encode_row(run_id: str, attempt: int, row: LedgerRow) -> Stored:
     """Encode a row as the values of `COLUMNS`, including its checksum."""
-    state = row.state.value
+    state = str(row.state)
     body = _encoder.encode(row).decode()
     checksum = _row_checksum(run_id, attempt, state, row.answered_ms, body)
     return run_id, attempt, state, row.answered_ms, body, checksum

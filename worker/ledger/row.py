@@ -18,7 +18,7 @@ An *engine* starts the work, and returns a *receipt*: its execution ID and start
 or remote job that another launched. To *attest* is to state, as an operator, that work has stopped.
 """
 
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import Final, assert_never
 
 from msgspec import UNSET, Struct
@@ -41,7 +41,7 @@ EVICTED: Final = (
 )
 
 
-class RowState(Enum):
+class RowState(StrEnum):
     """An attempt's progress on this worker."""
 
     RESERVED = "reserved"  # stored before the permit is requested

@@ -290,7 +290,7 @@ class Voter(Protocol):
         """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429."""
         ...
 
-    def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
+    def with_cluster_settings(self, op: SubmitJob, fleet: Fleet) -> SubmitJob:
         """Return a submission with its task's pool, the default of `required` and its namespace's quota."""
         ...
 

@@ -90,6 +90,7 @@ from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.moved_edits import with_removals
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.ports import CheckpointCache
+from fencepost.runner.workers.fleet import Fleet
 
 BARRIER_TIMEOUT_S: Final = 3.0
 UNAVAILABLE: Final = 503
@@ -446,7 +447,7 @@ class Management:
         else:
             change, op = parsed, parsed.build(operation, self.new_id)
         if type(op) is SubmitJob:
-            op = self.with_cluster_settings(op)
+            op = self.with_cluster_settings(op, self.owner.fleet())
         if (too_far := distance_problem(op, self.clock.wall_ms())) is not None and not await self._finds_job(op):
             raise too_far
         if (precondition := endpoint.precondition) is not None:
@@ -458,9 +459,9 @@ class Management:
             return False
         return await self.node.read(lambda db: job_rows.by_name(db, op.spec.namespace, op.spec.name) is not None)
 
-    def with_cluster_settings(self, op: SubmitJob) -> SubmitJob:
+    def with_cluster_settings(self, op: SubmitJob, fleet: Fleet) -> SubmitJob:
         """Return a submission with its task's pool, its task's or the default `required`, and its namespace's quota."""
-        fleet, spec = self.owner.fleet(), op.spec
+        spec = op.spec
         if spec.required is UNSET and fleet.requires(spec):
             spec = structs.replace(spec, required=True)
         elif spec.required is UNSET:

@@ -35,7 +35,8 @@ def separate_context(run: Run) -> AbstractContextManager[object]:
             stack.enter_context(_only_cleanup(run, django_caches.separate_clients(caches)))
         if fork_scopes := _find("sentry_sdk", "isolation_scope"):
             stack.enter_context(_only_cleanup(run, fork_scopes()))
-        stack.enter_context(flask_context.replace_app_context())  # its teardown functions may commit
+        if app_context := flask_context.replace_app_context():
+            stack.enter_context(app_context)  # its teardown functions may commit
         warn_about_shared_objects(inherited)
         if has_caches:  # after the warning, which would take these caches for inherited objects
             stack.enter_context(_only_cleanup(run, django_caches.reuse_redis_pools(caches)))

@@ -13,10 +13,10 @@ from fencepost.worker.task_registrations import log_once
 # ruff: noqa: ANN401 - Flask is optional, so its types cannot be named
 
 
-def replace_app_context() -> AbstractContextManager[None]:
-    """Push a new context of the inherited application. Its teardown closes the attempt's database session."""
+def replace_app_context() -> AbstractContextManager[None] | None:
+    """Push a new context of any inherited application. Its teardown closes the attempt's database session."""
     flask = _flask_with_context()
-    return nullcontext() if flask is None else _new_context(flask)
+    return None if flask is None else _new_context(flask)
 
 
 def keep_app_context() -> AbstractContextManager[None]:

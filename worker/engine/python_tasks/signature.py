@@ -21,7 +21,7 @@ from fencepost.worker.engine.python_tasks.parameter_form import describe_paramet
 from fencepost.worker.engine.python_tasks.task_result import describe_exception
 from fencepost.worker.engine.python_tasks.unset_models import convert_with_unset
 from fencepost.worker.errors import Unfit
-from fencepost.worker.protocol.argument_fit import fit_arguments
+from fencepost.worker.protocol.argument_fit import EXACT, Fit, fit_arguments
 from fencepost.worker.protocol.task_form import UNSUPPORTED_TYPE, Parameter, TaskForm, describe_run_annotation
 from fencepost.worker.protocol.unset_fields import Tree, with_all_fields
 from fencepost.worker.run_parameter import (
@@ -75,7 +75,7 @@ class Signature:
 
     def describe_dropped(self, args: Mapping[str, object]) -> str:
         """Return a note on the nested fields that `convert_arguments` discards; empty if there are none."""
-        fit = fit_arguments(args, self._full_form)
+        fit = self._fit_fields(args)
         if not fit.dropped:
             return ""
         paths = ", ".join(path[:_MAX_PATH_CHARS] for path in fit.dropped_paths)
@@ -100,7 +100,7 @@ class Signature:
                 raise BadArguments(f"missing argument `{each.name}`{fix}")
             if each.name in args and not each.is_settable:
                 raise BadArguments(f"argument `{each.name}`: {UNSUPPORTED_TYPE}")
-        if unknown := fit_arguments(args, self._full_form, unset).unknown_paths:
+        if unknown := self._fit_fields(args, unset).unknown_paths:
             raise BadArguments(f"unknown field `{one_line(unknown[0][:_MAX_PATH_CHARS])}`")
         converted = {}
         unset = unset or {}
@@ -116,6 +116,11 @@ class Signature:
             except BaseException as error:  # validators are user code, and may raise anything
                 raise BadArguments(f"argument `{name}`: {describe_exception(error)}") from error
         return converted
+
+    def _fit_fields(self, args: Mapping[str, object], unset: Tree | None = None) -> Fit:
+        """Compare the arguments that can have fields with their types."""
+        nested = {name: value for name, value in args.items() if isinstance(value, (dict, list))}
+        return fit_arguments(nested, self._full_form, unset) if nested else EXACT
 
     def _convert(self, name: str, value: object, unset: object) -> object:
         decoder = self.decoders[name]

@@ -147,7 +147,8 @@ async def _submit(
             SubmitJob(job.operation, replace(job.spec, schedule_id=schedule_id), job.delay_ms, bounded, in_batch=True)
             for job, schedule_id in zip(new, schedule_ids, strict=True)
         )
-        results = await submit_all(voter, list(map(voter.with_cluster_settings, ops)), MAX_SUBMITTED)
+        fleet = voter.owner.fleet()
+        results = await submit_all(voter, [voter.with_cluster_settings(op, fleet) for op in ops], MAX_SUBMITTED)
         for job, result in zip(new, results, strict=True):
             job.outcome = result
     if repeats := [each for each in valid if _repeats_another_caller(each, principal)]:
@@ -205,8 +206,9 @@ def _refuse_unsupported(valid: Sequence[_Job], voter: Voter) -> None:
     status = voter.node.status()
     if status.cluster_version == VERSION:
         return
+    fleet = voter.owner.fleet()
     for job in valid:
-        op = voter.with_cluster_settings(SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False))
+        op = voter.with_cluster_settings(SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False), fleet)
         if job.outcome is None and (error := version_error(op, status.cluster_version)) is not None:
             job.outcome = name_hold(not_applied(error), status, in_kubernetes=voter.in_kubernetes)
 

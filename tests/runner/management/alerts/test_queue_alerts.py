@@ -30,7 +30,7 @@ def short_days():
 async def submit(one, job_id, required=UNSET):
     job = job_spec(JobBody("demo", job_id, call=TaskTarget("pay"), required=required), 0)
     op = SubmitJob(operation(job_id), replace(job, schedule_id=spec(job.name).schedule_id), 0, bounded=False)
-    return (await one.runner.submit(one.management.with_cluster_settings(op))).detail["run_id"]
+    return (await one.runner.submit(one.management.with_cluster_settings(op, one.runner.fleet()))).detail["run_id"]
 
 
 @scenario

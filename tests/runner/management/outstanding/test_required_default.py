@@ -27,7 +27,7 @@ def plain(name="payout", **settings):
 def older_site(monkeypatch):
     """Return a site that stores no default, as before cluster version 12, until the patches are undone."""
     monkeypatch.setattr(review, "with_required_defaults", lambda _db, op, _plan: op)
-    monkeypatch.setattr(Management, "with_cluster_settings", lambda _, op: op)
+    monkeypatch.setattr(Management, "with_cluster_settings", lambda _, op, _fleet: op)
     return Site()
 
 
